@@ -4,8 +4,8 @@ description: Search a distributed system for bugs, or run saved findings as regr
 inputs:
   command:
     description: >-
-      A `soak`, `run` or `test` with its arguments, such as `run tests/findings`. Quotes group
-      words, and nothing is expanded. If it is empty, the action only sets Splitbrain up.
+      A `soak`, `run` or `test` with its arguments, such as `run tests/findings --trust`. Quotes
+      group words, and nothing is expanded. If it is empty, the action only sets Splitbrain up.
     default: ""
   working-directory:
     description: The directory in which the command runs.
@@ -24,6 +24,9 @@ inputs:
   artifact:
     description: Name of the artifact with the pages and findings. If it is empty, none is kept.
     default: splitbrain
+  upload-cores:
+    description: Whether the artifact has the cores of crashes. They hold the programs' secrets.
+    default: "false"
 
 outputs:
   exit-code:
@@ -65,5 +68,5 @@ runs:
         # A core holds the environment of its process, and with it any secrets of the job.
         path: |
           ${{ steps.run.outputs.results }}
-          !${{ steps.run.outputs.results }}/**/cores/**
+          ${{ inputs.upload-cores != 'true' && format('!{0}/**/cores/**', steps.run.outputs.results) || '' }}
         include-hidden-files: true

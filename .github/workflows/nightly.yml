@@ -34,6 +34,7 @@ jobs:
           - search
           - kv-engines
           - repeats
+          - places
           - random-etcd
           - random-kv
           - simulated
@@ -58,7 +59,7 @@ jobs:
         env:
           DEBIAN_FRONTEND: noninteractive
         run: apt-get install -y --no-install-recommends $(examples/servers/tried.py --packages all)
-      - run: apt-get install -y libgdbm-dev
+      - run: apt-get install -y libgdbm-dev golang-github-hashicorp-raft-dev
         if: matrix.part == 'gallery'
       - name: Install micromamba, for the servers from conda-forge
         uses: mamba-org/setup-micromamba@v2

@@ -37,6 +37,7 @@ use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
+use testbed::run::redaction::masked;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
@@ -168,7 +169,7 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     clients::program::offer();
 
     let code = dispatch(host, parse_arguments(host)).unwrap_or_else(|error| {
-        eprintln!("error: {error}");
+        eprintln!("error: {}", masked(&error.to_string()));
         ExitCode::from(EXIT_USAGE)
     });
     if STDOUT_FAILED.load(Ordering::Relaxed) && code != exit_code(Outcome::Fail) {
@@ -304,10 +305,10 @@ static STDOUT_FAILED: AtomicBool = AtomicBool::new(false);
 /// Whether stdout is reserved for the report as JSON.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// Prints to stdout, unless `--json` has reserved that for the report.
+/// Prints to stdout without secrets, unless `--json` has reserved that for the report.
 pub fn print(text: &str) {
     if !IS_JSON.load(Ordering::Relaxed) {
-        write_stdout(text);
+        write_stdout(&masked(text));
     }
 }
 

@@ -10,6 +10,7 @@ mod draft;
 
 use std::path::{Path, PathBuf};
 
+use testbed::run::redaction::masked;
 use testbed::schema::Format;
 
 pub(crate) use self::compose::ComposeError;
@@ -22,7 +23,7 @@ pub(crate) fn system_file(compose_files: &[PathBuf], dir: &Path) -> Result<Strin
     let text = if compose_files.is_empty() {
         EXAMPLE.to_owned()
     } else {
-        convert::draft(&compose::Project::read(compose_files)?, dir).to_string()
+        masked(&convert::draft(&compose::Project::read(compose_files)?, dir).to_string())
     };
     Ok(format!("#:schema ./{}\n\n{text}", Format::System.schema_file()))
 }

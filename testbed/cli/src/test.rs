@@ -8,6 +8,7 @@ use std::path::Path;
 use testbed::error::Error;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
+use testbed::run::redaction::masked;
 use testbed::workload::{Workload, WorkloadKind};
 
 use crate::cli::{report_of, soak_report_of};
@@ -43,10 +44,10 @@ pub struct Test {
 #[non_exhaustive]
 pub enum TestError {
     /// The runs have ended with another outcome than a pass.
-    #[error("the test has not passed\n{0}")]
+    #[error("the test has not passed\n{}", masked(&.0.to_string()))]
     NotPassed(Box<Report>),
     /// A file or a setting is wrong, the cluster does not start, or virtual time is unavailable.
-    #[error(transparent)]
+    #[error("{}", masked(&.0.to_string()))]
     NotRun(#[from] Error),
 }
 
@@ -79,9 +80,10 @@ impl Test {
         Self { words, ..Self::new() }.flag("bin", program.as_ref())
     }
 
-    /// The regression tests of all findings in a directory, each with its recorded system.
+    /// The regression tests of all findings in a directory, each with its recorded system. It
+    /// trusts them as `--trust` does, so review their flags like the code of a test.
     pub fn findings(dir: impl AsRef<Path>) -> Self {
-        Self::new().scenario(dir)
+        Self { flags: vec!["--trust".into()], ..Self::new() }.scenario(dir)
     }
 
     fn new() -> Self {
@@ -132,6 +134,11 @@ impl Test {
     /// Declares files of a [node](Self::node) that hold no data, such as `*.pid`.
     pub fn scratch(self, pattern: &str) -> Self {
         self.flag("scratch", pattern)
+    }
+
+    /// Begins each run at this date, such as `2027-03-14`, so that a seed means the same every day.
+    pub fn date(self, date: &str) -> Self {
+        self.flag("date", date)
     }
 
     /// Replaces the workload of the scenarios.

@@ -318,6 +318,15 @@ pub enum FindingError {
     /// Its flags need the value of this variable.
     #[error("this finding needs the variable {0}, whose value it does not record; export {0}")]
     Variable(String),
+    /// These flags of it had a secret.
+    #[error("this finding does not record the secret in `{0}`; pass that flag with its value")]
+    Withheld(String),
+    /// It is not the user's own, and these flags of it choose commands or variables.
+    #[error(
+        "this finding was not written here, and asks to run with `{0}`; pass these flags yourself, \
+         or add --trust if you trust its sender"
+    )]
+    Untrusted(String),
     /// This file of the system under test does not exist.
     #[error(
         "this finding tests your current {0}, which is not here; build it, change to the \

@@ -24,6 +24,7 @@
 //! | [`schema`] | the JSON schemas of the files that users write |
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
 //! | [`name`], [`paths`] | short names that users choose; relative paths |
+//! | [`date`], [`secrets`] | when a run begins; the values that no output may have |
 //! | [`interrupt`] | Ctrl-C |
 //! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
@@ -38,6 +39,7 @@
 //! | [`output`] | the report, timelines, pages, and the directory of a run |
 
 pub mod cluster;
+pub mod date;
 pub mod error;
 pub mod fault_event;
 pub mod installed;
@@ -52,6 +54,7 @@ pub mod plan;
 pub mod problem;
 pub mod run;
 pub mod schema;
+pub mod secrets;
 pub mod seed;
 pub mod spec;
 pub mod units;

@@ -9,3 +9,37 @@ pub fn relative(path: &Path, base: &Path) -> PathBuf {
     let up = base.iter().skip(shared).map(|_| "..".as_ref());
     up.chain(path.iter().skip(shared)).collect()
 }
+
+/// The absolute path without links of a file that need not exist.
+#[must_use]
+pub fn real_path(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let resolved = |dir: &Path| {
+        Some(dir.canonicalize().ok()?.iter().chain(path.strip_prefix(dir).ok()?).collect())
+    };
+    path.ancestors().find_map(resolved).unwrap_or_else(|| path.clone())
+}
+
+/// What the test bed keeps in the user's directory for caches.
+#[derive(Clone, Copy, Debug)]
+pub enum Cache {
+    /// The files that `setup` has made.
+    Setup,
+    /// The flags of the findings that the user has written.
+    Findings,
+}
+
+impl Cache {
+    /// Its directory, if the user has one for caches. It need not exist yet.
+    #[must_use]
+    pub fn dir(self) -> Option<PathBuf> {
+        let variable =
+            |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+        let caches =
+            variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
+        Some(caches.join(match self {
+            Self::Setup => "splitbrain/setup",
+            Self::Findings => "splitbrain/findings",
+        }))
+    }
+}

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::date::Date;
 use crate::spec::scenario::Scenario;
 
 /// All that determines one run. In virtual time, the same plan gives the same record.
@@ -46,6 +47,12 @@ impl Plan {
     #[must_use]
     pub fn new(scenario: impl Into<Arc<Scenario>>, seed: u64) -> Self {
         Self { scenario: scenario.into(), seed, fork: None }
+    }
+
+    /// What the wall clocks show when a run in virtual time begins.
+    #[must_use]
+    pub fn date(&self) -> Date {
+        self.scenario.date.unwrap_or(Date::FIXED)
     }
 
     /// The fork, if the run has reached it at this time since the workload began.

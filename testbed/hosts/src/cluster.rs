@@ -359,11 +359,12 @@ impl Cluster for ServerCluster {
             None => return Err(Unsupported),
         };
 
-        self.state().missed.note_fault(&self.layout, self.disks(), host, fault);
+        self.state().missed.note_fault(&*self.hosts, host, fault);
 
-        // Some of the `[files]` may have been in the data directory.
+        // Some of the `[files]` may have been in the data directory. A disk is replaced while its
+        // machine is off, so no data survives in `/tmp` either.
         if fault.replaces_data() {
-            done = self.layout.write_files(host).and(done);
+            done = self.layout.write_files(host).and(self.hosts.reboot(host)).and(done);
         }
 
         let what = format!("inject: {}", Fault::Disk { node: host, fault });

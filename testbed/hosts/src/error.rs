@@ -50,7 +50,7 @@ pub enum Error {
     NeedsLinux,
     #[error(
         "the backend local needs {feature}: {error}; {SEE_DOCTOR}, or use `--backend plain`, \
-         which has no network faults"
+         which has no network faults and does not protect your files"
     )]
     MissingFeature { feature: &'static str, error: io::Error },
     #[error("cannot tie the run to this program: {0}")]
@@ -61,7 +61,10 @@ pub enum Error {
     Network(io::Error),
     #[error("this backend cannot change the link from {from} to {to}; use the backend local")]
     FixedLink { from: Endpoint, to: Endpoint },
-    #[error("cannot give each host its own /tmp and name: {0}; try `--backend plain`")]
+    #[error(
+        "cannot keep the programs from your files: {0}; keep the project and HOME on a file \
+         system that allows overlays, such as ext4, or {SEE_DOCTOR}"
+    )]
     Isolation(io::Error),
     #[error(transparent)]
     Docker(#[from] DockerError),

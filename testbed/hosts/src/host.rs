@@ -8,7 +8,8 @@
 //! | `launch.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs` | a process and its descendants |
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
-//! | `environment.rs` | the variables of programs in virtual time |
+//! | `files.rs`, `outputs.rs` | the root of a machine; the files that are copied out of it |
+//! | `named.rs`, `environment.rs` | the paths and the variables of the user that a system needs |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `denied.rs`, `listener.rs` | the denied calls and the addresses that a message shows |
 //! | `progress.rs`, `traffic.rs` | the lines about a slow run; who sends to whom |
@@ -16,8 +17,7 @@
 //! | `small_disk.rs` | a disk that can be filled in real time |
 //! | `points.rs` | the system calls of nodes in virtual time, and faults at one of them |
 //! | `assertions.rs` | what programs assert themselves |
-//! | `user.rs` | the user of servers that refuse root |
-//! | `visible.rs` | what hosts with their own `/tmp` see of the real one |
+//! | `user.rs` | the user of servers that refuse root, on `plain` |
 
 pub(crate) mod assertions;
 pub(crate) mod clock;
@@ -26,12 +26,14 @@ pub(crate) mod data;
 pub(crate) mod denied;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
 pub(crate) mod disks;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 pub(crate) mod environment;
 pub(crate) mod excerpt;
+pub(crate) mod files;
 pub(crate) mod launch;
 pub mod layout;
 pub(crate) mod listener;
+pub(crate) mod named;
+pub(crate) mod outputs;
 pub(crate) mod pipes;
 pub(crate) mod points;
 pub(crate) mod printed;
@@ -43,16 +45,16 @@ pub(crate) mod small_disk;
 pub(crate) mod strays;
 pub(crate) mod traffic;
 pub(crate) mod user;
-#[cfg(target_os = "linux")]
-pub(crate) mod visible;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddrV4;
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
+use testbed::run::result::Failure;
 use testbed::spec::scenario::LinkConditions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
@@ -77,6 +79,21 @@ pub(crate) trait Hosts: Send + Sync {
 
     /// Kills all processes of a host, and waits for their end.
     fn kill(&self, host: Endpoint) -> Result<(), Error>;
+
+    /// Empties the temporary directories of a host that is down, if it has its own.
+    fn reboot(&self, _host: Endpoint) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// The path at which this thread finds the root of a host, if that has its own.
+    fn root_of(&self, _host: Endpoint) -> Option<PathBuf> {
+        None
+    }
+
+    /// The files that a host has changed where no fault of its disk reaches them, as it sees them.
+    fn changed_outside(&self, host: Endpoint) -> Vec<PathBuf> {
+        self.hardware().map(|hardware| hardware.disks().changed_outside(host)).unwrap_or_default()
+    }
 
     /// Sends `SIGTERM`, `SIGSTOP` or `SIGCONT` to all processes of a host.
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error>;
@@ -104,7 +121,7 @@ pub(crate) trait Hosts: Send + Sync {
     /// Starts a command as close to a host as possible, so that no cut lies between them.
     /// Client programs, observers, probes, roles and actions all start here.
     fn spawn(&self, host: Endpoint, launch: Launch) -> io::Result<Box<dyn Process>> {
-        NativeProcess::start(self.layout(), host, launch)?.attach()
+        NativeProcess::start(self.layout(), host, launch, |_| Ok(()))?.attach()
     }
 
     /// Opens a TCP connection from where [`spawn`](Self::spawn) would start a command.
@@ -140,6 +157,16 @@ pub(crate) trait Hosts: Send + Sync {
 }
 
 impl dyn Hosts {
+    /// Copies the files of `--output` out of all hosts. Those of the clients come last, and so win.
+    pub(crate) fn export_outputs(&self) -> Result<(), Failure> {
+        let layout = self.layout();
+        let mut roots =
+            layout.hosts().chain([Endpoint::Clients]).filter_map(|host| self.root_of(host));
+        roots.try_for_each(|path| {
+            outputs::export(&layout.scenario().sut.outputs, layout.root(), &path)
+        })
+    }
+
     /// Whether the hosts are in virtual time. Then only the thread that has created them may call
     /// them, and only their own programs can reach their network.
     pub(crate) fn is_virtual(&self) -> bool {

@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `processes.rs` | hosts as processes |
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
-//! | `isolation.rs` | the name, the IPC and the `/tmp` of each of them |
+//! | `isolation.rs` | the root, the user, the name and the IPC of each of them |
 //! | `docker.rs` | hosts as containers |
 
 mod docker;
@@ -45,6 +45,7 @@ use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, cannot_start};
 use crate::host::clock::{MachineClock, RunClock};
+use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::host::{Hosts, small_disk};
 pub use crate::host::{layout, sandbox};
@@ -55,7 +56,7 @@ pub use crate::host::{layout, sandbox};
 pub enum RealBackend {
     /// Processes, each node in its own network namespace
     Local,
-    /// Processes on loopback addresses, without network faults
+    /// Processes on loopback addresses, without network faults or any protection of your files
     Plain,
     /// Containers of a compose file
     Docker,
@@ -196,12 +197,14 @@ impl RealBackend {
         let listens = self != Self::Plain || plan.scenario.variant().has_processes();
         let sandbox = if listens { Sandbox::claim(None)? } else { Sandbox::private()? };
         let subnet = match self {
-            _ if !listens => OWN_SUBNET,
-            Self::Local => OWN_SUBNET,
-            Self::Plain => sandbox.loopback(),
+            Self::Plain if listens => sandbox.loopback(),
+            Self::Plain | Self::Local => OWN_SUBNET,
             Self::Docker => [10, 77, sandbox.number()],
         };
-        let layout = Arc::new(Layout::create(plan.clone(), sandbox, subnet)?);
+        let layout = Arc::new(match self {
+            Self::Local => Layout::isolated(plan.clone(), sandbox, &Named::by(&plan.scenario))?,
+            Self::Plain | Self::Docker => Layout::create(plan.clone(), sandbox, subnet)?,
+        });
 
         let hosts: Arc<dyn Hosts> = match self {
             Self::Local => Arc::new(Processes::in_namespaces(layout.clone(), plan.seed)?),

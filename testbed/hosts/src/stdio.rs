@@ -81,21 +81,13 @@ pub struct Log {
 }
 
 impl Stdio {
-    /// Checks whether this machine supports virtual time. If it does so only in part, returns what
-    /// a seed does not reproduce here.
+    /// Checks whether this machine supports virtual time.
     ///
     /// # Errors
     /// The reason why virtual time is unavailable.
-    pub fn probe_virtual_time() -> Result<Option<&'static str>, NoVirtualTime> {
+    pub fn probe_virtual_time() -> Result<(), NoVirtualTime> {
         #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
-        return match tracer::probe() {
-            Ok(tracer::Isolation::None) => Ok(Some(
-                "this machine does not allow user namespaces, so process ids and the paths of the \
-                 nodes' directories differ from run to run",
-            )),
-            Ok(_) => Ok(None),
-            Err(error) => Err(NoVirtualTime::Programs(error)),
-        };
+        return tracer::probe().map_err(NoVirtualTime::Programs);
         #[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
         Err(NoVirtualTime::Platform)
     }

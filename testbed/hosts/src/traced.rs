@@ -14,7 +14,8 @@
 //! | `machines.rs`, `clock.rs` | hosts and their faults; the order of their events |
 //! | `driver.rs`, `shared.rs` | the tracer on the clock of the runtime |
 //! | `fork.rs` | other random numbers from some time on |
-//! | `job.rs`, `view.rs` | a program's output; its environment, its user and its `/tmp` |
+//! | `job.rs`, `view.rs` | a program's output; its environment and its files |
+//! | `search_path.rs`, `platform.rs` | a `PATH` for every host; what still tells hosts apart |
 //! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
 //! | `wire.rs` | the traffic between the machines, for the page of a run |
 //! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
@@ -33,7 +34,11 @@ mod job;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod machines;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod platform;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod run;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod search_path;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod setup;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

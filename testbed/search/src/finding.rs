@@ -8,10 +8,13 @@
 //! ...              the directory of the smallest run: system file, history, logs and page
 //! ```
 //!
-//! No file has the user's directories or variables (`run/redaction.rs`). Paths begin at the working
-//! directory, so a finding may move within a project, or to another checkout.
+//! No file has the user's directories or secrets (`run/redaction.rs`). Paths begin at the working
+//! directory, so a finding may move within a project, or to another checkout. The checksums reveal
+//! damage, but no forgery: what a finding may run is up to `trust.rs`.
 
+mod flags;
 mod read;
+mod trust;
 mod versions;
 mod write;
 
@@ -119,8 +122,11 @@ pub struct Manifest {
     pub doubt: Option<String>,
     /// What the regression test runs with new seeds.
     pub test: Test,
-    /// The variables that stand as `${NAME}` in the flags or the scenarios.
+    /// The variables that stand as `${NAME}` in the flags.
     variables: BTreeSet<String>,
+    /// The names that stand like that for secrets.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    withheld: BTreeSet<String>,
     versions: Versions,
     /// The checksum of each other file, by its path.
     files: BTreeMap<String, String>,

@@ -8,8 +8,6 @@ use etherparse::{PacketBuilder, TcpHeader, TcpOptionElement};
 use pcap_file::pcap::{PcapHeader, PcapPacket, PcapWriteError, PcapWriter};
 use world::network::{Body, MSS, Packet, Segment};
 
-use crate::clock::WALL;
-
 /// Maximum length of a frame, as in tcpdump.
 const FRAME_MAX: u32 = 1 << 18;
 const TIME_TO_LIVE: u8 = 64;
@@ -28,14 +26,16 @@ pub(crate) fn hardware_address(machine: Ipv4Addr) -> [u8; 6] {
 pub(crate) struct Capture {
     /// An error ends the capture, but not the run.
     writer: Result<PcapWriter<BufWriter<Box<dyn Write + Send>>>, PcapWriteError>,
+    /// The time since 1970 at which the run begins.
+    date: Duration,
 }
 
 impl Capture {
-    pub(crate) fn new(output: Box<dyn Write + Send>) -> io::Result<Self> {
+    pub(crate) fn new(output: Box<dyn Write + Send>, date: Duration) -> io::Result<Self> {
         let header = PcapHeader { snaplen: FRAME_MAX, ..PcapHeader::default() };
         let mut writer = PcapWriter::with_header(BufWriter::new(output), header).map_err(cause)?;
         writer.flush().map_err(cause)?;
-        Ok(Self { writer: Ok(writer) })
+        Ok(Self { writer: Ok(writer), date })
     }
 
     /// Appends packets, each with its time in the run.
@@ -44,7 +44,7 @@ impl Capture {
             let Ok(writer) = &mut self.writer else { return };
             let Some(frame) = frame(&packet) else { continue };
 
-            let wall_time = Duration::from_nanos(WALL) + time;
+            let wall_time = self.date + time;
             let record = PcapPacket::new(wall_time, frame.len() as u32, frame);
             let written =
                 record.map_err(Into::into).and_then(|record| writer.write_packet(&record));

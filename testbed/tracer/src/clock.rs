@@ -13,9 +13,6 @@ use nix::unistd::Pid;
 
 use crate::abi::{MICROSECOND, SECOND};
 
-/// What the wall clock shows at time zero, in nanoseconds: the beginning of 2026.
-pub const WALL: u64 = 1_767_225_600 * SECOND;
-
 /// What the monotonic clock shows at time zero, in nanoseconds.
 pub const UPTIME: u64 = 1000 * SECOND;
 
@@ -70,7 +67,7 @@ pub(crate) struct Clock {
     seen_wide: u64,
     /// The process whose vDSO has the loan that ends there.
     borrower: Option<Pid>,
-    /// The sum of the steps of the wall clock.
+    /// The sum of the steps of the wall clock. The first leads from 1970 to the date of the run.
     wall_offset: i64,
 }
 
@@ -89,7 +86,7 @@ impl Clock {
 
     /// What the wall clock would have shown at time zero, as it is set now.
     pub(crate) fn wall_origin(&self) -> u64 {
-        WALL.saturating_add_signed(self.wall_offset)
+        self.wall_offset.max(0).cast_unsigned()
     }
 
     /// The same for the clock with this id.

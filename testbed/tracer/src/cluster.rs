@@ -4,7 +4,7 @@ mod copies;
 mod crashes;
 mod passed;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,7 @@ pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
 use crate::error::Error;
 use crate::files::Files;
-use crate::footprint::Footprint;
-use crate::inodes::FileId;
+use crate::footprint::Paths;
 use crate::log::Log;
 use crate::watchdog::Watchdog;
 
@@ -32,21 +31,18 @@ pub(crate) struct Cluster {
     pub(crate) now: Duration,
     pub(crate) machines: Vec<Machine>,
     pub(crate) network: Option<Network>,
-    /// The files of the Unix sockets that programs have bound. One outside the directory of the run
-    /// belongs to its machine.
-    pub(crate) unix_sockets: BTreeMap<FileId, Option<usize>>,
     pub(crate) passed_sockets: PassedSockets,
     pub(crate) copies: Copies,
     pub(crate) files: Files,
     pub(crate) is_hermetic: bool,
-    /// The directory of the run, as programs see it.
-    pub(crate) seen_directory: PathBuf,
+    /// As [`Config::date`](crate::Config::date).
+    pub(crate) date: Duration,
     /// The paths that programs have tried to execute, or to open for reading.
     pub(crate) opened: BTreeSet<PathBuf>,
     /// The denied calls that programs have done without, each with the name of the program.
     pub(crate) dispensable: BTreeSet<(String, Sysno)>,
     /// All paths of all calls, if they are recorded.
-    pub(crate) footprint: Option<Footprint>,
+    pub(crate) footprint: Option<Paths>,
     /// What the running program has done that may concern the others.
     pub(crate) notices: BTreeSet<Notice>,
     /// Whether it may have made one of the kernel's files ready, such as a pipe.
@@ -97,7 +93,7 @@ impl Cluster {
 
     /// Records an absolute path as an input of the run, unless the run has made that file.
     pub(crate) fn note_opened(&mut self, path: PathBuf) {
-        if self.opened.len() < OPENED_MAX && !path.starts_with(&self.seen_directory) {
+        if self.opened.len() < OPENED_MAX && !path.starts_with(root::RUN) {
             self.opened.insert(path);
         }
     }

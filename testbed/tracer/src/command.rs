@@ -18,7 +18,7 @@ pub struct Command {
     pub arguments: Vec<OsString>,
     /// The complete environment; nothing is inherited.
     pub environment: Vec<(OsString, OsString)>,
-    /// The working directory, as the program sees it. By default it is that of the caller.
+    /// The working directory, as the program sees it. By default it is `/`.
     pub working_dir: Option<PathBuf>,
     /// Seed of the program's random bytes and thread schedule.
     pub seed: u64,

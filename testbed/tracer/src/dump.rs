@@ -1,17 +1,19 @@
 //! The dump of a process: its core, and what a debugger needs to know besides.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use elf::ElfStream;
 use elf::endian::LittleEndian;
 use nix::unistd::Pid;
+use root::Root;
 
+use crate::config::Machine;
 use crate::mapping::Mapping;
 use crate::symbol::Location;
 use crate::{core_file, sys};
@@ -114,30 +116,43 @@ impl Dump {
     /// Writes the core of a process into a directory.
     pub(crate) fn take(
         process: &core_file::Process,
-        machine: &str,
+        machine: &Machine,
         time: Duration,
         directory: &Path,
     ) -> Self {
         let pid = process.pid;
         let name = sys::name(pid);
-        let stem = format!("{machine}-{name}-{}", process.inner_id)
+        let stem = format!("{}-{name}-{}", machine.name, process.inner_id)
             .replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
 
-        let mappings = Mapping::all(pid);
+        // A debugger reads the files of a core on the host.
+        let copies = directory.join(&stem);
+        let lasting =
+            |path: &Path| on_host(pid, &machine.root, path, &copies).unwrap_or(path.to_owned());
+        let is_code = |mapping: &&Mapping| mapping.is_executable && mapping.inode != 0;
+
+        let mut mappings = Mapping::all(pid);
+        let code = mappings.iter().filter(is_code);
+        let moved: BTreeMap<_, _> =
+            code.map(|code| (code.path.clone(), lasting(&code.path))).collect();
+        for mapping in &mut mappings {
+            if let Some(path) = moved.get(&mapping.path) {
+                mapping.path.clone_from(path);
+            }
+        }
+
         let core = directory.join(format!("{stem}.core"));
         let written = core_file::write(&core, process, &mappings);
 
-        let copies = directory.join(stem);
-        let lasting = |path: &Path| copy_if_private(pid, path, &copies).unwrap_or(path.to_owned());
-        let code = mappings.iter().filter(|mapping| mapping.is_executable && mapping.inode != 0);
+        let code = mappings.iter().filter(is_code);
         let modules = code.map(|code| {
             let first = mappings.iter().find(|other| other.path == code.path).unwrap_or(code);
             let addresses = first.addresses.start..code.addresses.end;
-            Module { path: lasting(&code.path), addresses }
+            Module { path: code.path.clone(), addresses }
         });
 
         Self {
-            machine: machine.to_owned(),
+            machine: machine.name.clone(),
             name,
             id: process.inner_id,
             time,
@@ -169,12 +184,16 @@ impl DumpedThread {
     }
 }
 
-/// Copies a file that ends with the machine of a process, and returns the path of the copy.
-fn copy_if_private(pid: Pid, path: &Path, directory: &Path) -> Option<PathBuf> {
+/// The path of a process's file on the host. One that ends with its machine is copied.
+fn on_host(pid: Pid, root: &Root, path: &Path, directory: &Path) -> Option<PathBuf> {
     let file = sys::resolve(pid, path, 0)?;
-    let seen = file.metadata().ok()?;
-    if path.metadata().is_ok_and(|real| real.dev() == seen.dev() && real.ino() == seen.ino()) {
-        return None;
+    let version = |file: fs::Metadata| (file.len(), file.modified().ok());
+
+    let seen = version(file.metadata().ok()?);
+    if let Some(real) = root.host_path(path)
+        && real.metadata().is_ok_and(|real| version(real) == seen)
+    {
+        return Some(real);
     }
 
     let copy = directory.join(path.file_name()?);

@@ -15,6 +15,9 @@ pub enum Error {
         /// Its error.
         source: std::io::Error,
     },
+    /// The root of the machine cannot be built.
+    #[error("cannot be kept from your files: {0}")]
+    Root(std::io::Error),
     /// The tracer cannot look up its processes by their ids.
     #[error(
         "cannot be traced: /proc does not show this PID namespace. Mount it anew, as \

@@ -11,19 +11,24 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use root::{RUN, Root, is_temporary};
+use siphasher::sip::SipHasher13;
+
 use crate::abi::SECOND;
-use crate::clock::WALL;
 use crate::config::Config;
 use crate::disk::Disk;
 use crate::inodes::{FileId, Inode, Inodes, Origin, Times};
 use crate::sys;
 
-/// The files of the run get inode numbers from here on, above those of real files.
+/// The files of the run get inode numbers from here on, above those of the host.
 const FIRST_NUMBER: u64 = 1 << 44;
 
-/// The device of what is only in memory: pipes, `/proc`, and the private directories.
+/// The device of what is only in memory: pipes, `/proc`, and the temporary directories.
 /// MariaDB does not sync files that are on the same device as `/dev/shm`.
 const MEMORY_DEVICE: u64 = 255;
+
+/// The device of all other files, so that they seem to be on the file system of `/`.
+const DISK_DEVICE: u64 = 0x801;
 
 /// A registered file.
 #[derive(Clone, Copy)]
@@ -56,15 +61,10 @@ pub(crate) struct Files {
     /// The hermetic machine whose table `others` is, and the tables of the rest.
     viewer: usize,
     unused_tables: BTreeMap<usize, Inodes>,
-    /// The directory of the run, as programs see it.
-    seen_directory: PathBuf,
-    /// The device of `/`. The files of the run claim to be on it, so that a program finds their
-    /// mount point.
-    device: u64,
-    /// The device on which they really are.
-    real_device: u64,
-    /// The directories that some machine sees through an overlay.
-    overlays: Vec<PathBuf>,
+    /// The root of any machine. All have the host's files at the same paths.
+    root: Root,
+    /// The times of the files that have no others.
+    date: Times,
 }
 
 /// The path of an open file as programs see it, without symbolic links.
@@ -72,40 +72,44 @@ pub(crate) fn seen_path(file: &impl AsRawFd) -> PathBuf {
     fs::read_link(sys::path_of(file)).unwrap_or_default()
 }
 
+/// The inode number of a file of the host.
+pub(crate) fn number_of(path: &Path) -> u64 {
+    SipHasher13::new().hash(path.as_os_str().as_encoded_bytes()) % (FIRST_NUMBER - 1) + 1
+}
+
+/// The origin of a file that is created at a path.
+pub(crate) fn origin_of_new(path: &Path) -> Origin {
+    if is_temporary(path) { Origin::Temporary } else { Origin::Run }
+}
+
 impl Files {
     /// Finds the directories of the machines' disks.
     ///
     /// # Panics
-    /// If a disk is not in the directory of the run.
-    pub(crate) fn new(config: &Config, seen_directory: PathBuf) -> Self {
-        let seen_directory = seen_directory.canonicalize().unwrap_or(seen_directory);
-
+    /// If there is no machine, or a disk is not in the directory of the run.
+    pub(crate) fn new(config: &Config) -> Self {
         let mut disks = Vec::new();
         for (machine, disk) in config.machines.iter().map(|machine| &machine.disk).enumerate() {
             let Some(disk) = disk.clone() else { continue };
             disk.cache().run_directory.clone_from(&config.directory);
             let real = disk.cache().config.directory.clone();
             let below = real.strip_prefix(&config.directory).expect("a disk is in the directory");
-            disks.push(MountedDisk { machine, disk, seen: seen_directory.join(below) });
+            disks.push(MountedDisk { machine, disk, seen: Path::new(RUN).join(below) });
         }
 
-        let device = fs::metadata("/").map_or(1, |root| root.dev());
-        let real_device = fs::metadata(&config.directory).map_or(device, |run| run.dev());
-        let overlays = config
-            .machines
-            .iter()
-            .filter_map(|machine| Some(machine.overlay.as_ref()?.directory.clone()))
-            .collect();
         Self {
             disks,
             others: Inodes::default(),
             viewer: 0,
             unused_tables: BTreeMap::new(),
-            seen_directory,
-            device,
-            real_device,
-            overlays,
+            root: config.machines[0].root.clone(),
+            date: Times::all(config.date.as_nanos() as i64),
         }
+    }
+
+    /// As [`Root::host_path`].
+    pub(crate) fn host_path(&self, seen: &Path) -> Option<PathBuf> {
+        self.root.host_path(seen)
     }
 
     /// Changes to the table that a hermetic machine has for the files that are on no disk.
@@ -179,28 +183,25 @@ impl Files {
     /// Adds a file that no program of this tracer has created. The real clock plays no part in
     /// finding its origin, since its readings are too coarse to compare.
     pub(crate) fn add_existing(&mut self, id: FileId, path: &Path) -> FileInfo {
-        let mut times = Times::all(WALL.cast_signed());
+        let has_no_name = path.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
+        if path.is_relative() || path.starts_with("/proc") {
+            return self.add(id, path, Origin::Kernel, self.date);
+        }
+        if has_no_name && path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:") {
+            return self.add(id, path, Origin::Temporary, self.date);
+        }
+        if path.starts_with(RUN) || is_temporary(path) || has_no_name {
+            return self.add(id, path, origin_of_new(path), self.date);
+        }
 
-        let origin = if path.starts_with(&self.seen_directory) {
-            Origin::Run
-        } else if path.is_relative() || path.starts_with("/proc") {
-            Origin::Kernel
-        } else if let Ok(real) = fs::symlink_metadata(path)
-            && (FileId::of(&real) == id || self.overlays.iter().any(|dir| path.starts_with(dir)))
-        {
-            // Caches of compiled code depend on the times of files. Those of a directory change
-            // whenever anybody puts a file in it.
-            if real.is_file() {
-                let seconds = real.mtime().saturating_mul(SECOND.cast_signed());
-                times = Times::all(seconds.saturating_add(real.mtime_nsec()));
-            }
-
-            // Each mount of an overlay has other numbers.
-            if FileId::of(&real) == id { Origin::Host } else { Origin::Run }
-        } else {
-            Origin::Run // Only programs see it there, as in a private `/tmp`.
-        };
-        self.add(id, path, origin, times)
+        // Caches of compiled code depend on the times of files. Those of a directory change
+        // whenever anybody puts a file in it.
+        let real = self.host_path(path).and_then(|real| real.symlink_metadata().ok());
+        let times = real.filter(Metadata::is_file).map_or(self.date, |real| {
+            let seconds = real.mtime().saturating_mul(SECOND.cast_signed());
+            Times::all(seconds.saturating_add(real.mtime_nsec()))
+        });
+        self.add(id, path, Origin::Host { number: number_of(path) }, times)
     }
 
     /// Adds a file, in place of an earlier one that had its id.
@@ -238,19 +239,16 @@ impl Files {
 
     /// The numbers of the device and the inode that programs see.
     pub(crate) fn seen_id(&self, file: FileInfo) -> FileId {
-        if file.inode.origin == Origin::Host {
-            return file.id;
-        }
-
-        // Tools such as `ss` expect the number of a socket to have 32 bits.
-        let is_stored = [self.device, self.real_device].contains(&file.id.device);
-        if file.inode.origin == Origin::Kernel && !is_stored {
-            return FileId { device: MEMORY_DEVICE, inode: file.inode.serial.0 };
-        }
-
         // Serials are unique only within a table, so each table has its own range of numbers.
         let table = file.machine.map_or(0, |machine| machine as u64 + 1);
-        let device = if is_stored { self.device } else { MEMORY_DEVICE };
-        FileId { device, inode: FIRST_NUMBER + (table << 32) + file.inode.serial.0 }
+        let inode = FIRST_NUMBER + (table << 32) + file.inode.serial.0;
+
+        match file.inode.origin {
+            Origin::Host { number } => FileId { device: DISK_DEVICE, inode: number },
+            Origin::Run => FileId { device: DISK_DEVICE, inode },
+            Origin::Temporary => FileId { device: MEMORY_DEVICE, inode },
+            // Tools such as `ss` expect the number of a socket to have 32 bits.
+            Origin::Kernel => FileId { device: MEMORY_DEVICE, inode: file.inode.serial.0 },
+        }
     }
 }

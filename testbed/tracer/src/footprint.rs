@@ -3,24 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
+use root::{RUN, is_temporary};
+
+use crate::files::Files;
 use crate::init::Init;
 
-/// The directories that the kernel makes up.
-const SYNTHETIC: [&str; 3] = ["/proc", "/sys", "/dev"];
-
-/// How programs have used the files of the machine, outside the directory of their run.
-#[derive(Debug, Default)]
+/// How programs have used the files outside the directory of their run.
+#[derive(Debug)]
 pub struct Footprint {
-    /// The paths that their calls have named, also those that do not exist.
+    /// The paths of the host that their calls have named, also those that do not exist.
     pub seen: BTreeMap<PathBuf, Access>,
-    /// The paths that they may have created, written or removed.
-    pub changed: BTreeSet<PathBuf>,
-    /// Whether they have left something in a private directory, such as `/tmp`.
+    /// Whether they may have left a change that ends with their machines.
     pub leaves_private_files: bool,
 }
 
+/// All paths of all calls, as programs see them.
+#[derive(Default)]
+pub(crate) struct Paths {
+    pub(crate) seen: BTreeMap<PathBuf, Access>,
+    /// Those that they may have created, written or removed.
+    pub(crate) changed: BTreeSet<PathBuf>,
+}
+
 /// How much of a path programs have seen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// Whether it exists, and the content of a file.
     Named,
@@ -28,37 +34,33 @@ pub enum Access {
     Listed,
 }
 
-impl Footprint {
-    /// Leaves out the paths that belong to the run, or to the machine of one of the `inits`.
-    pub(crate) fn outside(&self, seen_directory: &Path, inits: &[&Init]) -> Self {
-        // All machines have the same private directories. A path that does not exist belongs to
-        // its nearest ancestor that does.
-        let is_private = |path: &Path| {
-            inits.first().is_some_and(|init| {
-                path.ancestors().find_map(|ancestor| init.device_of(ancestor))
-                    == init.private_device
-            })
-        };
-        let exists = |path: &Path| inits.iter().any(|init| init.device_of(path).is_some());
-        let is_of_run = |path: &Path| {
-            let path = without_parents(path);
-            path.starts_with(seen_directory) || seen_directory.starts_with(path)
-        };
-        let is_outside = |path: &Path| {
-            !is_of_run(path)
-                && !is_private(path)
-                && !SYNTHETIC.iter().any(|dir| path.starts_with(dir))
-        };
-        let is_left = |path: &Path| !is_of_run(path) && is_private(path) && exists(path);
-
-        let mut seen = self.seen.clone();
-        seen.retain(|path, _| is_outside(path));
-        Self {
-            seen,
-            changed: self.changed.iter().filter(|path| is_outside(path)).cloned().collect(),
-            leaves_private_files: self.changed.iter().any(|path| is_left(path)),
+impl Paths {
+    /// What these paths mean for the host, and for the machines of the `inits`.
+    pub(crate) fn footprint(&self, files: &Files, inits: &[&Init]) -> Footprint {
+        let mut seen = BTreeMap::new();
+        for (path, access) in &self.seen {
+            if let Some(real) = files.host_path(path) {
+                let known = seen.entry(real).or_insert(*access);
+                *known = (*known).max(*access);
+            }
         }
+
+        // `mkdir -p` names each directory on the way to that of the run.
+        let is_left = |path: &PathBuf| {
+            let path = without_parents(path);
+            if path.starts_with(RUN) || Path::new(RUN).starts_with(&path) || is_of_kernel(&path) {
+                return false;
+            }
+            inits.iter().any(|init| init.device_of(&path).is_some())
+                || files.host_path(&path).is_some_and(|real| real.symlink_metadata().is_ok())
+        };
+        Footprint { seen, leaves_private_files: self.changed.iter().any(is_left) }
     }
+}
+
+/// Whether the kernel makes up what is at a path.
+pub(crate) fn is_of_kernel(path: &Path) -> bool {
+    ["/proc", "/sys", "/dev"].iter().any(|dir| path.starts_with(dir)) && !is_temporary(path)
 }
 
 /// Resolves each `..` of a path, without regard to links.

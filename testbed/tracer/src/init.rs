@@ -2,7 +2,7 @@
 
 mod child;
 
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::{CString, OsStr};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
@@ -14,9 +14,10 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sys::ptrace::{self, Options};
 use nix::unistd::Pid;
+use root::{Failure, Mounts, Root};
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 
-pub(crate) use self::child::{FIRST_FREE, Filters, Step};
+pub(crate) use self::child::Filters;
 use self::child::{Order, Plan};
 use crate::abi::Ptr;
 use crate::command::Command;
@@ -26,8 +27,8 @@ use crate::sys::{self, Registers, Resume, Stop};
 /// The first process of a machine. Dropping it kills it, which ends its namespaces.
 pub(crate) struct Init {
     pub(crate) pid: Pid,
-    /// The device of the private directories. `None` without namespaces.
-    pub(crate) private_device: Option<u64>,
+    /// The device of the temporary directories. `None` while the machine has no power.
+    pub(crate) temporary_device: Option<u64>,
     has_ended: bool,
 }
 
@@ -42,22 +43,23 @@ pub(crate) struct Child {
 
 impl Init {
     /// Creates the process, in the namespaces of the `CLONE_NEW*` flags.
-    pub(crate) fn start(
-        flags: i32,
-        id_maps: &[(&'static CStr, String)],
-        mounts: Option<Vec<Step>>,
-        filters: Filters,
-    ) -> Result<Self, Error> {
+    pub(crate) fn start(flags: i32, root: &Root, filters: Filters) -> Result<Self, Error> {
         let (mut handshake, other_end) = UnixStream::pair().map_err(failed("socketpair"))?;
-        let plan = Plan { handshake: other_end.as_raw_fd(), id_maps, mounts, filters };
+        let plan = Plan {
+            handshake: other_end.as_raw_fd(),
+            mounts: Mounts::of(root),
+            ignores_permissions: root.ignores_permissions,
+            filters,
+        };
 
         let pid =
             Errno::result(child::create(flags, &plan)).map_err(failed("creating namespaces"))?;
-        let mut init = Self { pid: Pid::from_raw(pid), private_device: None, has_ended: false };
+        let mut init = Self { pid: Pid::from_raw(pid), temporary_device: None, has_ended: false };
         drop(other_end);
 
         // If it has ended instead of reporting, the wait below returns its error.
         if handshake.read_exact(&mut [0]).is_ok() {
+            root::user::map_ids(pid.cast_unsigned()).map_err(failed("mapping the user"))?;
             let options = Options::PTRACE_O_EXITKILL
                 | Options::PTRACE_O_TRACESECCOMP
                 | Options::PTRACE_O_TRACESYSGOOD
@@ -68,11 +70,20 @@ impl Init {
             ptrace::seize(init.pid, options).map_err(failed("ptrace"))?;
             handshake.write_all(&[0]).map_err(failed("write"))?;
         }
-        init.follow()?;
 
-        if plan.mounts.is_some() {
-            init.private_device = init.device_of(Path::new("/tmp"));
+        if let Err(error) = init.follow() {
+            let mut report = [0_i32; 2];
+            let has_reported =
+                init.has_ended && handshake.read_exact(bytemuck::bytes_of_mut(&mut report)).is_ok();
+            let failure = Failure { step: report[0] as usize, errno: report[1] };
+            return Err(if has_reported {
+                Error::Root(plan.mounts.explain(failure))
+            } else {
+                error
+            });
         }
+
+        init.temporary_device = init.device_of(Path::new("/tmp"));
         Ok(init)
     }
 
@@ -82,9 +93,14 @@ impl Init {
         Some(rustix::fs::fstat(file).ok()?.st_dev)
     }
 
-    /// Starts a program. With namespaces it gets the id `inner_id`, which must exceed the last id
+    /// Starts a program. It gets the id `inner_id`, which must exceed the last id
     /// of the machine by two or more.
     pub(crate) fn spawn(&mut self, command: &Command, inner_id: i32) -> Result<Child, Error> {
+        if self.temporary_device.is_none() {
+            self.order(child::REBOOT)?;
+            self.temporary_device = self.device_of(Path::new("/tmp"));
+        }
+
         // `init` waits in a call whose first argument is the address for the order.
         let address = registers(self.pid)?.rdi;
         let order = encode(command, address)?;

@@ -27,7 +27,7 @@ impl FileId {
     }
 }
 
-/// Identity of a file within one [`Inodes`]. It repeats, and is never reused.
+/// Identity of a file of the run within one [`Inodes`]. It repeats, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Serial(pub(crate) u64);
 
@@ -56,10 +56,12 @@ impl Times {
 /// Where a file comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It is older than the run, and keeps its number.
-    Host,
+    /// It is older than the run. Its number is a hash of its path, and so the same on every host.
+    Host { number: u64 },
     /// The runner or a program has created it.
     Run,
+    /// The same in memory, as in a temporary directory.
+    Temporary,
     /// The kernel makes it up: a pipe, a socket, or a file in `/proc`.
     Kernel,
 }
@@ -99,7 +101,10 @@ impl Inodes {
     }
 
     pub(crate) fn add(&mut self, id: FileId, origin: Origin, times: Times) -> Inode {
-        self.added += 1;
+        // How many of the host's files a program looks at must not change the numbers of its own.
+        if !matches!(origin, Origin::Host { .. }) {
+            self.added += 1;
+        }
         let serial = Serial(self.added);
         let inode = Inode { serial, origin, times, synced_times: times, is_unlinked: false };
         self.known.insert(id, inode);

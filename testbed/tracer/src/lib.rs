@@ -17,8 +17,7 @@
 //! # if splitbrain_tracer::probe().is_err() { return Ok(()); }
 //! let mut tracer = Tracer::start(Config {
 //!     directory: std::env::current_dir()?,
-//!     name: "example".into(),
-//!     machines: vec![Machine::new("n1", Ipv4Addr::LOCALHOST)],
+//!     machines: vec![Machine::new("n1", Ipv4Addr::LOCALHOST, root::Root::of_host())],
 //!     ..Config::default()
 //! })?;
 //! let program = tracer.spawn(0, &Command::shell("sleep 3600; echo done"))?;
@@ -32,8 +31,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The crate is empty except on Linux x86-64. It is not a sandbox. `docs/virtual-time.md` says what
-//! a seed does not cover.
+//! The crate is empty except on Linux x86-64. `SECURITY.md` says what a machine protects, and
+//! `docs/virtual-time.md` what a seed does not cover.
 //!
 //! Each row uses only those below it:
 //!
@@ -47,7 +46,7 @@
 //! | `tracee.rs` | processes, threads, descriptors and timers |
 //! | `cluster.rs`, `log.rs`, `capture.rs` | what all programs share; records of calls and packets |
 //! | `footprint.rs` | the files of the machine that programs have used, for a cache |
-//! | `launch.rs`, `config.rs` | the namespaces and the directories of a machine |
+//! | `launch.rs`, `config.rs` | the namespaces and the root of a machine |
 //! | `init.rs`, `command.rs` | its first process, which starts its programs |
 //! | `hook.rs`, `breakpoint.rs` | how the caller follows a program, and stops it at a call |
 //! | `dump.rs`, `core_file.rs` | a process as a debugger needs it |
@@ -90,16 +89,16 @@ mod vdso;
 mod watchdog;
 
 pub use self::breakpoint::Breakpoint;
-pub use self::clock::{UPTIME, WALL};
+pub use self::clock::UPTIME;
 pub use self::cluster::Crashes;
 pub use self::command::Command;
-pub use self::config::{Config, Machine, Overlay, Symlink, User};
+pub use self::config::{Config, Machine};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
 pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{CallEffect, Effect, Hook};
-pub use self::launch::{Isolation, MOUNT_POINT, dedicate_thread, seen_directory};
+pub use self::launch::dedicate_thread;
 pub use self::probe::{probe, probe_network};
 pub use self::tracee::Streams;
 pub use self::tracer::{TraceeError, TraceeId, Tracer};

@@ -1,16 +1,16 @@
 //! Finds out what this machine allows, by trying it.
 
 use std::net::Ipv4Addr;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use root::Root;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use world::Network;
 
 use crate::command::Command;
 use crate::config::{Config, Machine};
 use crate::error::Error;
-use crate::launch::Isolation;
 use crate::tracer::Tracer;
 
 /// Maximum number of open files that is asked for. The tracer holds a few for each thread.
@@ -19,16 +19,15 @@ const FILES_MAX: u64 = 65_536;
 /// With fewer open files, the probe would pass, but hardly any cluster would.
 const FILES_MIN: u64 = 512;
 
-/// Checks whether this machine can run programs in virtual time, and returns the isolation that
-/// they get.
+/// Checks whether this machine can run programs in virtual time.
 ///
 /// # Errors
 /// If a required system call is missing or forbidden, if `/proc` is that of another PID namespace,
 /// or if too few files may be open.
-pub fn probe() -> Result<Isolation, Error> {
-    static ISOLATION: OnceLock<Isolation> = OnceLock::new();
-    if let Some(isolation) = ISOLATION.get() {
-        return Ok(*isolation);
+pub fn probe() -> Result<(), Error> {
+    static HAS_PASSED: AtomicBool = AtomicBool::new(false);
+    if HAS_PASSED.load(Ordering::Relaxed) {
+        return Ok(());
     }
 
     let seen_id = std::fs::read_link("/proc/self").unwrap_or_default();
@@ -43,31 +42,27 @@ pub fn probe() -> Result<Isolation, Error> {
     }
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..limit });
 
-    let attempt = |isolation| run_shell(Config::default(), isolation).map(|()| isolation);
-    let isolation = attempt(Isolation::Privileged)
-        .or_else(|_| attempt(Isolation::User))
-        .or_else(|_| attempt(Isolation::None))?;
-    Ok(*ISOLATION.get_or_init(|| isolation))
+    run_shell(None)?;
+    HAS_PASSED.store(true, Ordering::Relaxed);
+    Ok(())
 }
 
 /// Checks whether this machine can run servers with a network in virtual time.
 ///
 /// # Errors
-/// As [`probe`], or if namespaces are forbidden.
+/// As [`probe`], or if network namespaces are forbidden.
 pub fn probe_network() -> Result<(), Error> {
-    let network = Some(Network::new(0));
-    run_shell(Config { network, ..Config::default() }, probe()?)
+    probe()?;
+    run_shell(Some(Network::new(0)))
 }
 
-fn run_shell(config: Config, isolation: Isolation) -> Result<(), Error> {
-    let config = Config {
-        directory: "/dev".into(),
-        name: "probe".into(),
-        machines: vec![Machine::new("probe", Ipv4Addr::new(10, 0, 0, 1))],
-        ..config
-    };
+fn run_shell(network: Option<Network>) -> Result<(), Error> {
+    let mut machine = Machine::new("probe", Ipv4Addr::new(10, 0, 0, 1), Root::of_host());
+    machine.directories.clear();
+
+    let config = Config { machines: vec![machine], network, ..Config::default() };
     let run = move || {
-        let mut tracer = Tracer::start_with(config, isolation)?;
+        let mut tracer = Tracer::start_unprobed(config)?;
         tracer.spawn(0, &Command::shell("echo"))?;
         tracer.run(Duration::ZERO).map(drop).map_err(|stopped| stopped.error)
     };
@@ -77,11 +72,12 @@ fn run_shell(config: Config, isolation: Isolation) -> Result<(), Error> {
 }
 
 impl Tracer {
-    /// Creates the machines, with the best isolation that [`probe`] finds.
+    /// Creates the machines.
     ///
     /// # Errors
-    /// As [`probe`], or if the config needs namespaces that are forbidden.
+    /// As [`probe`], or if the first machine cannot boot.
     pub fn start(config: Config) -> Result<Self, Error> {
-        Self::start_with(config, probe()?)
+        probe()?;
+        Self::start_unprobed(config)
     }
 }

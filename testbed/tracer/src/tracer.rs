@@ -5,7 +5,7 @@ mod dumps;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ use crate::command::Command;
 use crate::config::{Config, Machine};
 use crate::error::Error;
 use crate::files::Files;
-use crate::footprint::Footprint;
+use crate::footprint::{Footprint, Paths, is_of_kernel};
 use crate::init::Filters;
-use crate::launch::{Isolation, Launcher, seen_directory};
+use crate::launch::Launcher;
 use crate::log::Log;
 use crate::scheduler::{RunState, Scheduler};
 use crate::tracee::backoff::Backoff;
@@ -135,11 +135,14 @@ impl Job {
 }
 
 impl Tracer {
-    pub(crate) fn start_with(mut config: Config, isolation: Isolation) -> Result<Self, Error> {
+    pub(crate) fn start_unprobed(mut config: Config) -> Result<Self, Error> {
         let stops =
             if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
         let restrictions = if config.is_hermetic { &syscall::HERMETIC_FILTERS[..] } else { &[] };
-        let launcher = Launcher::new(&config, isolation, Filters { stops, restrictions })?;
+        let launcher = Launcher::new(&config, Filters { stops, restrictions });
+        for machine in &mut config.machines {
+            machine.time.step_wall(config.date.as_nanos() as i64);
+        }
 
         // One machine shows whether the namespaces are allowed. The others boot when they are used.
         if let Some(first) = config.machines.first_mut() {
@@ -153,17 +156,16 @@ impl Tracer {
 
         let cluster = Cluster {
             now: Duration::ZERO,
-            files: Files::new(&config, seen_directory(&config, isolation)),
+            files: Files::new(&config),
             is_hermetic: config.is_hermetic,
-            seen_directory: seen_directory(&config, isolation),
+            date: config.date,
             machines: config.machines,
             network: config.network,
-            unix_sockets: BTreeMap::new(),
             passed_sockets: PassedSockets::default(),
             copies: Copies::default(),
             opened: BTreeSet::new(),
             dispensable: BTreeSet::new(),
-            footprint: config.records_footprint.then(Footprint::default),
+            footprint: config.records_footprint.then(Paths::default),
             notices: BTreeSet::new(),
             has_used_kernel: false,
             crashes: Crashes::default(),
@@ -191,7 +193,7 @@ impl Tracer {
         let child = self.launcher.boot(&mut self.cluster.machines[machine])?.spawn(command, pid)?;
         let seed = command.seed ^ self.salt;
         let tracee = Tracee::new(child, command, seed, machine, &mut self.cluster)?;
-        self.cluster.opened.extend(std::path::absolute(&command.program));
+        self.cluster.note_opened(command.program.clone());
 
         self.spawned += 1;
         let job = Job {
@@ -470,7 +472,8 @@ impl Tracer {
     }
 
     /// Kills all programs of a machine, and ends what it has in memory, such as its `/tmp`. It
-    /// boots again for its next program. Its disk and the network have their own power losses.
+    /// boots again for its next program, with the same private layer. Its disk and the network have
+    /// their own power losses.
     pub fn power_off(&mut self, machine: usize) {
         for job in self.jobs.values_mut().filter(|job| job.tracee.machine == machine) {
             job.tracee.kill(&mut self.cluster);
@@ -484,12 +487,15 @@ impl Tracer {
 
         let machine = &mut self.cluster.machines[machine];
         machine.power_losses += 1;
-        if let Some(init) = machine.init.take() {
-            for device in init.private_device.into_iter().chain(init.device_of(Path::new("/proc")))
-            {
-                self.cluster.files.forget_device(device);
-            }
+        if let Some(device) = machine.init.as_mut().and_then(|init| init.temporary_device.take()) {
+            self.cluster.files.forget_device(device);
         }
+    }
+
+    /// The path at which the caller finds the root of a machine, once that has booted.
+    pub fn root_of(&self, machine: usize) -> Option<PathBuf> {
+        let init = self.cluster.machines[machine].init.as_ref()?;
+        Some(format!("/proc/{}/root", init.pid).into())
     }
 
     /// Kills a program, and forgets it.
@@ -516,7 +522,7 @@ impl Tracer {
     /// # Errors
     /// If the header cannot be written. [`finish_capture`](Self::finish_capture) has later errors.
     pub fn capture(&mut self, output: Box<dyn Write + Send>) -> io::Result<()> {
-        self.capture = Some(Capture::new(output)?);
+        self.capture = Some(Capture::new(output, self.cluster.date)?);
         self.network().set_capturing(true);
         Ok(())
     }
@@ -540,9 +546,12 @@ impl Tracer {
         self.cluster.log.flush()
     }
 
-    /// The paths outside the directory of the run that programs have tried to execute or to read.
-    pub fn opened(&self) -> &BTreeSet<PathBuf> {
-        &self.cluster.opened
+    /// The paths of the host and of the kernel that programs have tried to execute or to read.
+    pub fn opened(&self) -> BTreeSet<PathBuf> {
+        let real = |seen: &PathBuf| {
+            if is_of_kernel(seen) { Some(seen.clone()) } else { self.cluster.files.host_path(seen) }
+        };
+        self.cluster.opened.iter().filter_map(real).collect()
     }
 
     /// How the programs have used the files of the machine so far.
@@ -553,7 +562,7 @@ impl Tracer {
         let all = self.cluster.footprint.as_ref().expect("the footprint is recorded");
         let inits: Vec<_> =
             self.cluster.machines.iter().flat_map(|machine| &machine.init).collect();
-        all.outside(&self.cluster.seen_directory, &inits)
+        all.footprint(&self.cluster.files, &inits)
     }
 
     /// A hash of all emulated calls so far, with their times, their results and the bytes sent.

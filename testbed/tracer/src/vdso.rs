@@ -18,7 +18,7 @@ use nix::unistd::Pid;
 use self::code::{TEXT, Variables, WIDE_BIT};
 use self::image::Image;
 use crate::abi::Ptr;
-use crate::clock::{Stride, WALL};
+use crate::clock::Stride;
 use crate::symbol::Location;
 use crate::sys;
 
@@ -48,7 +48,7 @@ pub(crate) struct Vdso {
 impl Vdso {
     /// Overwrites the kernel's vDSO at `address`. The process must be able to write to `counter`.
     pub(crate) fn install(thread: Pid, address: u64, counter: Ptr<u64>) -> Result<Self, Errno> {
-        let variables = Variables { counter: counter.address, wall_origin: WALL };
+        let variables = Variables { counter: counter.address, wall_origin: 0 };
         sys::write_code(thread, address, bytemuck::bytes_of(&Image::new(variables)))?;
         Ok(Self { address, variables, lacks_symbols: false })
     }

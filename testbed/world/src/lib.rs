@@ -21,7 +21,3 @@ pub use self::flows::{Flow, Flows};
 pub use self::link::{Arrivals, Capacity, Conditions, Latency, Link, Loss};
 pub use self::network::{Network, Readiness, SocketId};
 pub use self::queue::{Queue, Ticket};
-
-/// The directories of which each machine has its own, if the real machine has them. In virtual
-/// time they are in memory, so a power loss empties them.
-pub const PRIVATE_DIRECTORIES: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];

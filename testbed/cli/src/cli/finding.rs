@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
-use checker::text::counted;
+use checker::text::{counted, printable, quoted};
 use search::finding::{self, ORIGINAL, SavedFinding};
-use testbed::error::Error;
+use testbed::error::{Error, FindingError};
 use testbed::run::subject::Subject;
 use testbed::spec::scenario::{ScenarioFile, SystemUnderTest};
+use testbed::spec::system::SHIPPED;
 use testbed::workload::WorkloadKind;
 
-use super::Host;
 use super::selection::Selection;
+use super::{Host, program};
 
 /// What `replay` or `shrink` works on: a scenario, a saved run or a finding.
 pub(super) struct Source {
@@ -81,7 +82,12 @@ pub(super) fn completed(
         return Ok(flags);
     }
 
-    let rest = saved.resolve(not_overridden(recorded.clone(), &flags))?;
+    let rest = not_overridden(recorded.clone(), &flags);
+    if !flags.program.trust && !saved.is_own() {
+        check_harmless(host, saved, rest.clone(), flags.clone())?;
+    }
+
+    let rest = saved.resolve(rest)?;
     let invalid = |error: &dyn std::fmt::Display| Error::Usage(error.to_string());
     flags.system.extend(rest.system);
     flags.set.extend(rest.set);
@@ -97,7 +103,40 @@ pub(super) fn completed(
     for pattern in rest.scratch {
         flags.program.scratch.push(pattern.parse().map_err(|error| invalid(&error))?);
     }
+    for path in rest.outputs {
+        flags.program.outputs.push(program::output(&path).map_err(|error| invalid(&error))?);
+    }
     Ok(flags)
+}
+
+/// Refuses the flags of a stranger's finding, unless they choose no more than a scenario may.
+fn check_harmless(
+    host: Host,
+    saved: &SavedFinding,
+    mut asked: Subject,
+    mut flags: Selection,
+) -> Result<(), Error> {
+    let is_shipped = |name: &mut String| SHIPPED.iter().any(|(shipped, _)| shipped == name);
+    flags.system.extend(asked.system.take_if(is_shipped));
+
+    for settings in [&mut asked.set, &mut asked.upgrade] {
+        for (name, value) in settings.clone() {
+            if flags.is_harmless(host, &name, &value)? {
+                settings.remove(&name);
+            }
+        }
+    }
+
+    // Of the backends in real time, only `local` protects the receiver's files.
+    let is_chosen =
+        flags.backend.is_some() || (flags.program.real_time && flags.program.bin.is_some());
+    let backend = saved.manifest.real_time.iter().filter(|name| *name != "local" && !is_chosen);
+    let line =
+        asked.line(&Vec::from_iter(backend.map(|name| format!("--backend {}", quoted(name)))));
+    if line.is_empty() {
+        return Ok(());
+    }
+    Err(FindingError::Untrusted(printable(&line).into_owned()).of(&saved.dir))
 }
 
 pub(super) fn names_system(flags: &Selection) -> bool {
@@ -130,5 +169,9 @@ fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
     for (name, _) in &flags.program.env {
         recorded.env.remove(name);
     }
+    recorded
+        .scratch
+        .retain(|pattern| !flags.program.scratch.iter().any(|own| own.to_string() == *pattern));
+    recorded.outputs.retain(|path| !flags.program.outputs.contains(path));
     recorded
 }

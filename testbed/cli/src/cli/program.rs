@@ -1,7 +1,9 @@
 //! The flags that name a program as the nodes, and choose between virtual and real time.
 
 use clap::Args;
+use testbed::date::{Date, InvalidDate};
 use testbed::error::Error;
+use testbed::paths::real_path;
 use testbed::spec::system::{DiskModel, NodeCommand, Scratch, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
@@ -27,6 +29,16 @@ pub(super) struct ProgramFlags {
     /// file, or else journaled]
     #[arg(long, value_name = "MODEL", conflicts_with = "real_time", help_heading = None)]
     pub(super) disk_model: Option<DiskModel>,
+    /// Begin each run at this date, such as 2027-03-14 or `today` [default: that of a saved run;
+    /// today for your own systems and commands, and 2026-01-01T00:00:00Z for others]
+    #[arg(long, value_parser = date, conflicts_with = "real_time", help_heading = None)]
+    pub(super) date: Option<Date>,
+    /// Copy this file, or this directory/, out of the machines after each run; may be repeated
+    #[arg(long = "output", value_name = "PATH", value_parser = output, help_heading = None)]
+    pub(super) outputs: Vec<String>,
+    /// Let a finding that was not written here choose its commands and variables
+    #[arg(long, help_heading = None)]
+    pub(super) trust: bool,
     /// Print what the nodes write to stderr
     #[arg(long)]
     pub(super) log_stderr: bool,
@@ -43,6 +55,24 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("write NAME=VALUE"),
     }
+}
+
+fn date(text: &str) -> Result<Date, InvalidDate> {
+    if text == "today" { Date::today() } else { text.parse() }
+}
+
+/// Reads the path of an output. That of a directory gets a slash at its end.
+pub(super) fn output(text: &str) -> Result<String, &'static str> {
+    let path = real_path(text.as_ref());
+    if text.is_empty() || real_path(".".as_ref()).starts_with(&path) {
+        return Err(
+            "an output is empty when a run begins; name one beside the files that it needs",
+        );
+    }
+    if path.exists() && !path.is_file() && !path.is_dir() {
+        return Err("an output is replaced after each run; name a regular file or a directory");
+    }
+    Ok(if path.is_dir() && !text.ends_with('/') { format!("{text}/") } else { text.to_owned() })
 }
 
 impl ProgramFlags {

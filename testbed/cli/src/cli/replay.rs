@@ -19,6 +19,7 @@ use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Focus};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
+use testbed::run::repeat::recorded;
 use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::run::stacks;
@@ -92,7 +93,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
     let selected = selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;
     let backend = &*backends(host).repeatable(selection, inspection)?;
 
-    let file = selected.under_one(source.scenario(&selected.sut)?)?;
+    let mut file = selected.under_one(source.scenario(&selected.sut)?)?;
     let Some(seed) = flags.seed.or(file.scenario.seed) else {
         // The simulator needs no flags, and lets the file choose the variant.
         let command = if host.is_some() {
@@ -104,6 +105,16 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
             "no seed given; choose a run with --seed N: `{command}`"
         )));
     };
+
+    // Without --date, a saved run of this seed is replayed at its own date.
+    if selected.sut.date.is_none()
+        && file.scenario.seed.is_none()
+        && file.scenario.date == selected.sut.today
+    {
+        let saved = recorded::date(&run_dir::path(&out, &file.scenario, seed));
+        file.scenario.date = saved.or(file.scenario.date);
+    }
+
     fit::check(backend, &file, flags.limit.bytes)?;
     let plan = Planner::new(backend, &file).plan(seed);
     let scenario = plan.scenario.clone();

@@ -11,6 +11,7 @@ use testbed::error::Error;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::output::run_dir::write_file;
+use testbed::run::redaction::masked;
 
 use super::{IS_JSON, STDOUT_FAILED, exit_code, write_stdout};
 
@@ -157,7 +158,7 @@ impl Junit {
         }
 
         let written = fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
-            .and_then(|()| fs::write(path, report.junit()))
+            .and_then(|()| fs::write(path, masked(&report.junit())))
             .map_err(|error| {
                 let path = path.display();
                 Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))

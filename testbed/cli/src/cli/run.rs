@@ -19,6 +19,7 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
+use testbed::run::redaction::masked;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, suite};
@@ -262,7 +263,7 @@ fn run_with_progress(
                 report.seed,
                 Judge::of(scenario).run(report).outcome
             );
-            bar.suspend(|| eprintln!("{line}"));
+            bar.suspend(|| eprintln!("{}", masked(&line)));
         }
     });
     bar.finish_and_clear();

@@ -5,10 +5,15 @@ use std::sync::Arc;
 
 use clap::{Arg, Args};
 use search::fit::MEMORY_LIMIT;
+use testbed::date::{Date, TODAY_VARIABLE};
 use testbed::error::Error;
 use testbed::name::Name;
 use testbed::problem::listed;
-use testbed::spec::scenario::{Scenario, ScenarioFile, SystemUnderTest, suite};
+use testbed::run::redaction::environment;
+use testbed::secrets;
+use testbed::spec::scenario::{
+    Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
+};
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
 use testbed::workload::{CommandLine, WorkloadKind};
@@ -92,6 +97,15 @@ pub(super) struct OutputFlags {
     pub(super) keeps_data: bool,
 }
 
+/// The directories with saved runs, given the value of `--out`.
+pub(super) fn saved_runs(out: Option<&Path>) -> Vec<PathBuf> {
+    // With --out, a directory of the default name may be the user's own.
+    let is_ours = |dir: &PathBuf| {
+        out.is_none_or(|out| out.starts_with(dir)) || dir.join("index.html").exists()
+    };
+    Some(runs_dir()).filter(is_ours).into_iter().chain(out.map(Path::to_owned)).collect()
+}
+
 /// A system, with the variants that the user selected.
 pub(super) struct SelectedSystem {
     pub(super) sut: SystemUnderTest,
@@ -157,8 +171,9 @@ impl Selection {
         host: Host,
         output: &OutputFlags,
     ) -> Result<Vec<SelectedSystem>, Error> {
+        self.note_secrets();
         let mut systems = self.read_systems(host)?;
-        let command = self.command(output)?;
+        let command = self.command()?;
         if let Some(command) = &command
             && systems.is_empty()
         {
@@ -192,13 +207,32 @@ impl Selection {
             .collect()
     }
 
+    /// Keeps the secrets in the environment and in these flags out of all further output.
+    fn note_secrets(&self) {
+        let here = std::env::current_dir().unwrap_or_default();
+        let words = self.system.iter().chain(&self.program.bin).chain(&self.command.arguments);
+        let files =
+            Vec::from_iter(words.map(Path::new).filter(|path| path.exists()).chain([&*here]));
+
+        let flags = self.program.env.iter().chain(&self.set).chain(&self.upgrade).cloned();
+        secrets::note(environment().chain(flags), &files);
+    }
+
+    /// Whether a stranger may choose this value of a parameter of the selected systems.
+    pub(super) fn is_harmless(&self, host: Host, name: &str, value: &str) -> Result<bool, Error> {
+        let systems = self.read_systems(host)?;
+        let is_harmless =
+            |named: &SystemArgument<'_>| is_harmless_setting(&named.system, name, value);
+        Ok(!systems.is_empty() && systems.iter().all(is_harmless))
+    }
+
     /// Whether the workload is a command.
     pub(super) fn has_command(&self) -> bool {
         self.program.bin.is_none() && !self.command.arguments.is_empty()
     }
 
     /// That command, with its flags.
-    fn command(&self, output: &OutputFlags) -> Result<Option<CommandLine>, Error> {
+    fn command(&self) -> Result<Option<CommandLine>, Error> {
         let refuse = |why: &str| Err(Error::Usage(why.to_owned()));
         let timeout = self.command.timeout.map(|timeout| timeout.0);
         match timeout {
@@ -219,18 +253,11 @@ impl Selection {
             super::command::check(&self.command.arguments)?;
         }
 
-        // With --out, a directory of the default name may be the user's own.
-        let is_ours = |dir: &PathBuf| output.out.is_none() || dir.join("index.html").exists();
         Ok(Some(CommandLine {
             words: self.command.arguments.clone(),
             templates,
             environment: self.program.env.clone(),
             timeout,
-            hidden: Some(runs_dir())
-                .filter(is_ours)
-                .into_iter()
-                .chain(output.out.clone())
-                .collect(),
         }))
     }
 
@@ -310,7 +337,15 @@ impl Selection {
         workload: Option<WorkloadKind>,
         output: &OutputFlags,
     ) -> Result<SelectedSystem, Error> {
+        // The seeds of shipped systems and of nodes on pipes mean the same every day.
+        let is_users = named.system.file().is_some() || self.has_command();
+        let today = (is_users && host.is_none()).then(Date::today).transpose();
+
         let mut sut = SystemUnderTest {
+            date: self.program.date,
+            today: today.map_err(|error| Error::Usage(format!("{TODAY_VARIABLE}: {error}")))?,
+            outputs: self.program.outputs.clone(),
+            hidden: saved_runs(output.out.as_deref()),
             workload,
             rate_factor: self.rate_factor,
             disk_model: self.program.disk_model,

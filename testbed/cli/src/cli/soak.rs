@@ -17,6 +17,7 @@ use search::soak::{self, Config, Keep, Tally, Unattended};
 use testbed::error::Error;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
+use testbed::run::redaction::masked;
 use testbed::run::repeat::{hash, hint};
 use testbed::run::subject::Subject;
 use testbed::spec::scenario::Scenario;
@@ -251,7 +252,11 @@ pub(super) fn tested_commit(host: Host, scenario: &Scenario) -> String {
     let paths = Subject::files(scenario).into_iter().filter(|path| path.is_file());
     let files: Vec<_> = paths.flat_map(std::fs::read).collect();
     let environment: Vec<_> = env.into_iter().map(|variable| hint(&variable)).collect();
-    hash((files, &scenario.system().text, arguments, set, upgrade, environment))
+
+    // A whole hash of a secret would confirm a guess of it.
+    let settings = set.iter().chain(&upgrade).map(|(name, value)| format!("{name}={value}"));
+    let words = Vec::from_iter(arguments.into_iter().chain(settings).map(|word| masked(&word)));
+    hash((files, &scenario.system().text, words, set.len(), environment))
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.

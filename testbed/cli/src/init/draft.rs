@@ -6,7 +6,8 @@ use testbed::spec::system::Marks;
 use toml::Value;
 
 const INTRODUCTION: &str = "\
-# Written by `splitbrain init` from a Compose file, with the values of its variables and secrets.
+# Written by `splitbrain init` from a Compose file, with the values of its variables. Secrets of the
+# environment and of .env files appear only by name: export those before a run.
 #
 # No container runs. Commands use the programs and libraries of this machine, and run with `sh -c`
 # in the directory of this file. Each node and service has its own address, {ip}, and its own disk,

@@ -42,13 +42,21 @@ def init_memory():
         raise OSError
 
 
+def fifo():
+    """Each node keeps it open, so a later one would find a reader."""
+    try:
+        os.open("fifo", os.O_WRONLY | os.O_NONBLOCK)
+    finally:
+        os.open("fifo", os.O_RDONLY | os.O_NONBLOCK)
+
+
 CHANNELS = {
     "a new file in the project": lambda: open("new", "w"),
     "a file of the project": lambda: open(__file__, "a"),
     "the times of a file of the project": lambda: os.utime(__file__),
     "the mode of a file of the project": lambda: os.chmod(__file__, 0o644),
     "the home directory": lambda: os.mkdir(os.path.expanduser("~/new-directory")),
-    "a FIFO that the build has left": lambda: os.open("fifo", os.O_RDWR),
+    "a FIFO that the build has left": fifo,
     "a terminal": lambda: os.open("/dev/ptmx", os.O_RDWR),
     "a lease": lambda: fcntl.fcntl(open(__file__), fcntl.F_SETLEASE, fcntl.F_RDLCK),
     "dnotify": lambda: fcntl.fcntl(os.open(".", os.O_RDONLY), fcntl.F_NOTIFY, fcntl.DN_ACCESS),

@@ -86,17 +86,12 @@ fn scenario_that_always_fails_has_its_rise_at_the_fault_that_matters() {
 #[test]
 #[ignore = "needs virtual time"]
 fn run_or_fork_that_does_not_repeat_is_refused() {
-    // The server counts its runs outside, and differs from the second one on, or in the forks.
+    // The server differs from the second one on, or in the forks.
     for equal_runs in [1, 2] {
-        let count = format!(
-            "n=$(cat count); echo $((n + 1)) > count; [ $n -lt {equal_runs} ] || echo late"
-        );
-        let site = site(&format!("{count}; {DOOM}"), "");
-        site.write("count", "0\n");
-        fs::set_permissions(site.path("count"), fs::metadata(site.path("")).unwrap().permissions())
-            .unwrap();
+        let site = site(&format!("[ $(wc -l < count) -lt {equal_runs} ] || echo late; {DOOM}"), "");
+        site.count_runs("echo");
 
-        let ended = site.line(&format!("{REPLAY} --bisect --seed 1 --jobs 1"));
+        let ended = site.line(&format!("{REPLAY} -w counting.toml --bisect --seed 1 --jobs 1"));
         ended.assert(2, &["is not deterministic", "splitbrain repeats"]);
     }
 }

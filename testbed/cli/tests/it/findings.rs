@@ -47,7 +47,7 @@ fn checkout_with_finding() -> Site {
 
     let dir = first.path("").components().as_path().display().to_string();
     let all_files = shell(&first, "find all/found -type f -exec cat {} +");
-    assert!(all_files.contains("starting ./node.sh in . with ${SERVICE_LOGIN}"));
+    assert!(all_files.contains("in /splitbrain/home with ${SERVICE_LOGIN}"));
     assert!(!all_files.contains("battery") && !all_files.contains(&dir));
 
     let second = Site::new();
@@ -63,17 +63,17 @@ fn fixed() -> String {
 #[ignore = "needs virtual time"]
 fn moved_finding_fails_until_its_bug_is_fixed() {
     let site = checkout_with_finding();
-    site.line("run tests").explains(2, &[]);
+    site.line("run tests --trust").explains(2, &[]);
 
     site.script("node.sh", NODE);
-    site.line("replay tests/bug").fails(&["echo"], &["the same operations"]);
-    let failed = site.line("run tests --junit junit.xml");
+    site.line("replay tests/bug --trust").fails(&["echo"], &["the same operations"]);
+    let failed = site.line("run tests --trust --junit junit.xml");
     failed.fails(&["echo"], &["still fails: echo"]);
     site.line(failed.after("replay: ")).fails(&["echo"], &["VIOLATED"]);
     assert!(fs::read_to_string(site.path("junit.xml")).unwrap().contains("failures=\"1\""));
 
     site.write("tests/bug/notes.txt", "mine");
-    site.line("shrink tests/bug").assert(0, &["tests/bug"]);
+    site.line("shrink tests/bug --trust").assert(0, &["tests/bug"]);
     assert!(site.path("tests/bug/notes.txt").exists());
 
     site.script("other.sh", &NODE.replace("bug=", "exit 1 #"));
@@ -81,12 +81,13 @@ fn moved_finding_fails_until_its_bug_is_fixed() {
         .fails(&["node_stopped"], &["the recorded failure was: echo"]);
 
     site.script("node.sh", &fixed());
-    site.line("replay tests/bug --report").assert(3, &["./node.sh", "diverges at", "Inconclusive"]);
-    site.line("run tests/bug/shrunk.toml --seed 7").explains(3, &[]);
-    site.line("run tests").assert(0, &["chance of missing it"]);
+    site.line("replay tests/bug --trust --report")
+        .assert(3, &["./node.sh", "diverges at", "Inconclusive"]);
+    site.line("run tests/bug/shrunk.toml --trust --seed 7").explains(3, &[]);
+    site.line("run tests --trust").assert(0, &["chance of missing it"]);
 
     for flag in ["--rate-factor 0.5", "--set nodes=2"] {
-        site.line(&format!("run tests --seed 7 {flag}")).explains(3, &["not count"]);
+        site.line(&format!("run tests --trust --seed 7 {flag}")).explains(3, &["not count"]);
     }
 
     shell(&site, "grep -v '^#' tests/bug/shrunk.toml > lone.toml");
@@ -108,6 +109,8 @@ fn damaged_finding_gets_one_message_and_no_pass() {
         "sed -i 's/\"runs\": /&1/' finding.json",
         "sed -i 's/\"format\": /&9/' finding.json",
         "sed -i '/\"format\"/d' finding.json",
+        "rm finding.json; mkfifo finding.json",
+        "ln -sf /dev/zero history.jsonl",
         "rm -r ./*",
     ] {
         shell(&site, &format!("cd tests; rm -rf bad; cp -r bug bad; cd bad; {damage}"));
@@ -121,7 +124,7 @@ fn damaged_finding_gets_one_message_and_no_pass() {
     // Regression: these were passed over in silence.
     shell(&site, "cd tests; cp bug/shrunk.toml .x.toml; mkdir .y bug/z; touch .y/finding.json");
     site.write("tests/bug/z/finding.json", "");
-    site.line("run tests").assert(2, &["1 PASS, 4 ERROR"]);
+    site.line("run tests --trust").assert(2, &["1 PASS, 4 ERROR"]);
 }
 
 #[test]

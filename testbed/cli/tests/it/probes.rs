@@ -33,7 +33,7 @@ fn site(system: &str, scenario: &str) -> Site {
 }
 
 fn run(site: &Site, backend: &str) -> Ended {
-    site.line(&format!("run s.toml --system x.toml --seed 1 --backend {backend}"))
+    site.line(&format!("run s.toml --system x.toml --seed 1 --backend {backend} --output marks"))
 }
 
 fn finds_the_isolated_node(backend: &str) {

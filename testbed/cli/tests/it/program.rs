@@ -72,6 +72,14 @@ impl Site {
         assert!(installed.unwrap().success());
     }
 
+    /// Writes the workload `counting.toml`, which adds a line to the file `count` after each run.
+    /// Its check can do that, since it runs on no machine.
+    pub(crate) fn count_runs(&self, workload: &str) {
+        let check = r#"echo >> count; echo '{"verdict":"holds"}'"#;
+        self.write("counting.toml", &format!("extends = '{workload}'\nchecks.count = {check:?}"));
+        self.shell("touch count").assert(0, &[]);
+    }
+
     /// Runs a command line without quotes.
     pub(crate) fn line(&self, line: &str) -> Ended {
         self.run(&Vec::from_iter(line.trim_start_matches("splitbrain ").split_whitespace()))
@@ -82,15 +90,21 @@ impl Site {
     }
 
     fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = self.privileged_command(program, arguments);
+        if nix::unistd::geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command
+    }
+
+    fn privileged_command(&self, program: &Path, arguments: &[&str]) -> Command {
         let mut command = Command::new(program);
         command.args(arguments).current_dir(self.dir.path()).env("HOME", self.dir.path());
         command.env_remove("XDG_CACHE_HOME").env("SPLITBRAIN_GDB", self.gdb);
         // Some machines set it, and it hides a missing flush.
         command.env_remove("PYTHONUNBUFFERED");
-
-        if nix::unistd::geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
+        // The seeds of the tests must mean the same every day.
+        command.env("SPLITBRAIN_TODAY", "2027-03-14");
         command
     }
 
@@ -123,6 +137,11 @@ impl Site {
     /// Runs a shell script as the user of the program.
     pub(crate) fn shell(&self, script: &str) -> Ended {
         Self::finish(self.command_of(Path::new("/bin/sh"), &["-c", script]))
+    }
+
+    /// Runs a shell script as the user of the test, who may be root.
+    pub(crate) fn privileged_shell(&self, script: &str) -> Ended {
+        Self::finish(self.privileged_command(Path::new("/bin/sh"), &["-c", script]))
     }
 
     fn finish(mut command: Command) -> Ended {

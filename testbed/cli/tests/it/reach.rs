@@ -169,3 +169,14 @@ fn replacement_has_its_guard_in_real_time() {
         Case { start, command, fault: REPLACED, ..CASE }.assert_misses(file);
     }
 }
+
+/// Regression: data in `/tmp` survived the replacement of the disk.
+#[test]
+#[ignore = "long, needs servers"]
+fn private_files_never_survive_a_replacement_unnoticed() {
+    for command in [CASE.command, "run --seed 1 --backend local"] {
+        let case = Case { command, fault: REPLACED, ..CASE };
+        Case { start: "echo x >> /var/lib/db", ..case }.run().assert(3, &["/var/lib/db"]);
+        Case { start: "mkdir /tmp/db || exit 1", ..case }.run().assert(0, &[]);
+    }
+}

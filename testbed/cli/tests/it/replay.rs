@@ -79,10 +79,11 @@ fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
     for (reads, cause) in [
         // By this detour, the real file is read.
         ("echo $(cat /proc/self/root/proc/softirqs)", "/proc/softirqs"),
-        ("echo >> starts; wc -l starts", "starts changed"),
+        ("wc -l count", "count changed"),
     ] {
         let site = site(&format!("{reads}; sleep 600"));
-        let ended = site.line("run short.toml --system mine.toml");
+        site.count_runs("register");
+        let ended = site.line("run short.toml --system mine.toml -w counting.toml");
         ended.fails(&["no_lost_write"], &["no replay"]);
         assert!(!ended.text.contains("splitbrain replay"), "{ended:?}");
 
@@ -112,7 +113,7 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 #[test]
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_needs_the_flag() {
-    let site = site("case {dir} in /tmp/splitbrain-nodes/*) ipcmk --queue; esac; sleep 600");
+    let site = site("test -d /sys/module || ipcmk --queue; sleep 600");
     site.line("run short.toml --system mine.toml --real-time").fails(&["no_lost_write"], &[]);
 
     for command in [

@@ -9,6 +9,8 @@ FLAW = "none"
 
 is_server = len(sys.argv) > 1
 os.chdir(sys.argv[1] if is_server else os.environ["SPLITBRAIN_DATA_DIR"])
+if FLAW == "writes-home":
+    os.chdir(os.environ["HOME"])
 if FLAW == "never-starts":
     sys.exit(1)
 

@@ -17,6 +17,7 @@ use super::summary::BatchSummary;
 use crate::error::Error;
 use crate::judge::{Judgement, Outcome};
 use crate::problem::listed;
+use crate::run::redaction::Redaction;
 use crate::run::result::SeedReport;
 use crate::run::runner::Batch;
 
@@ -170,7 +171,10 @@ impl Report {
         let mut report = self.clone();
         report.cases.extend(self.overall_case());
         report.headline.get_or_insert_with(|| report.cases[0].title.clone());
-        format!("{:#}\n", serde_json::json!(report))
+
+        let mut json = serde_json::json!(report);
+        Redaction::of_secrets().json(&mut json);
+        format!("{json:#}\n")
     }
 }
 

@@ -163,17 +163,18 @@ pub fn write_page_in(dir: &Path, shown: &Path, scenario: &Scenario) -> Result<Pa
     Ok(page)
 }
 
-/// Writes a file, and creates its directory. Readers never see a partial file.
+/// Writes a file without secrets, and creates its directory. Readers never see a partial file.
 ///
 /// # Errors
 /// If the file or its directory cannot be written.
 pub fn write_file(path: &Path, text: &str) -> Result<(), Error> {
     let unfinished = path.with_extension(format!("{}.unfinished", std::process::id()));
+    let masked = Redaction::of_secrets().file(path, text.as_bytes());
     let write = || {
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;
         }
-        fs::write(&unfinished, text)?;
+        fs::write(&unfinished, masked.as_deref().unwrap_or(text))?;
         fs::rename(&unfinished, path)
     };
 
@@ -246,7 +247,13 @@ pub fn fill(
     }
 
     let verdict = VerdictFile::new(scenario, report, result, judgement, again);
-    fs::write(dir.join("verdict.json"), serde_json::to_string_pretty(&verdict)? + "\n")
+    fs::write(dir.join("verdict.json"), serde_json::to_string_pretty(&verdict)? + "\n")?;
+
+    // The data and the cores stay as they are, or they would be of no use.
+    let secrets = Redaction::of_secrets();
+    let records = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+    let logs = result.artifacts.keys().map(|name| dir.join(name));
+    records.chain(logs).filter(|path| path.is_file()).try_for_each(|path| secrets.rewrite(&path))
 }
 
 /// Writes what a run has recorded: its history, events, inputs, stderr and messages.
@@ -498,6 +505,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
     let system = scenario.system();
     let program = scenario.sut.hooks.program();
     let mut words = vec![format!("--seed {seed}")];
+    words.extend(scenario.date.map(|date| format!("--date {date}")));
 
     if system.variants().len() > 1 {
         // A system file may give its variants any name, but the command line has no flag for it.

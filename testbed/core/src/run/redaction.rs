@@ -1,26 +1,23 @@
-//! Keeps the user's directories and environment out of files that others will read.
+//! Keeps secrets out of all output, and the user's directories and environment out of findings.
 //!
 //! Programs print what they like, so texts are searched for the values themselves. A path becomes
 //! relative to the working directory, and the value of a variable becomes `${NAME}`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
-use std::env;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 use memchr::memmem;
 use serde_json::Value;
 
 use super::subject::Subject;
 use crate::paths::relative;
+use crate::secrets;
 use crate::spec::scenario::{Call, CallKind, Scenario};
 
 /// A value of fewer characters occurs by chance, as `1` and `true` do, and so is not replaced.
 const LENGTH_MIN: usize = 8;
-
-/// The same for a variable with one of [`SECRET_WORDS`] in its name.
-const SECRET_LENGTH_MIN: usize = 5;
-const SECRET_WORDS: [&str; 5] = ["AUTH", "KEY", "PASS", "SECRET", "TOKEN"];
 
 /// Paths in these directories are the same for every user, and stay absolute.
 const SYSTEM_DIRS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/opt", "/sbin", "/usr"];
@@ -40,27 +37,47 @@ struct Rule {
 }
 
 impl Redaction {
-    /// The redaction for the runs of a scenario, in the environment of this process.
-    pub fn of(scenario: &Scenario) -> Self {
-        let system = scenario.system();
+    /// Replaces the known [`secrets`].
+    pub fn of_secrets() -> Self {
+        Self::default().with_secrets()
+    }
+
+    /// Replaces the user's directories in the texts about a scenario.
+    pub fn of_paths(scenario: &Scenario) -> Self {
         let mut files = Subject::files(scenario);
         files.push(scenario.source.clone().into());
         files.extend(env::current_exe()); // Its directory is in the `PATH` of servers.
         files.extend(scenario.workload.kind.file().map(Path::to_owned));
 
-        let mut variables: Vec<_> = env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect();
-        variables.splice(..0, Subject::of(scenario).env);
-
-        // `PGUSER=postgres` must not remove the name of the system from its files.
-        let vocabulary = vocabulary(scenario);
-        variables.retain(|(_, value)| value.starts_with('/') || !vocabulary.contains(value));
-
-        let dirs = files.iter().filter_map(|file| file.parent()).chain(system.dir.as_deref());
+        let dirs = files.iter().filter_map(|file| file.parent());
         let here = env::current_dir().unwrap_or_default();
         let home = env::var_os("HOME").map(PathBuf::from);
-        Self::new(rules_of_dirs(&here, home.as_deref(), dirs), &variables)
+        Self::new(
+            rules_of_dirs(&here, home.as_deref(), dirs.chain(scenario.system().dir.as_deref())),
+            &[],
+        )
+    }
+
+    /// Replaces both, for the files of a finding.
+    pub fn of(scenario: &Scenario) -> Self {
+        Self::of_paths(scenario).with_secrets()
+    }
+
+    /// Also replaces all other variables of this process. An equal value may be a coincidence, so
+    /// this is only for logs, which nothing executes or checks.
+    pub fn of_logs(scenario: &Scenario) -> Self {
+        // `PGUSER=postgres` must not remove the name of the system from its files.
+        let vocabulary = vocabulary(scenario);
+        let variables: Vec<_> =
+            environment().filter(|(_, value)| !vocabulary.contains(value)).collect();
+        Self::new(Self::of(scenario).rules, &variables)
+    }
+
+    fn with_secrets(mut self) -> Self {
+        for (name, value) in secrets::known() {
+            self.add(&name, &value, secrets::LENGTH_MIN);
+        }
+        self
     }
 
     fn new(of_dirs: Vec<Rule>, variables: &[(String, String)]) -> Self {
@@ -71,28 +88,30 @@ impl Redaction {
             path.exists() && (path.is_relative() || is_of_system(path) || is_covered)
         };
 
-        let mut rules = of_dirs.clone();
+        let mut redaction = Self { rules: of_dirs.clone() };
+        redaction.rules.sort_by_key(|rule| Reverse(rule.private.len()));
         for (name, value) in variables.iter().filter(|(_, value)| !is_known_path(value)) {
-            let is_secret = SECRET_WORDS.iter().any(|word| name.to_uppercase().contains(word));
-            let length_min = if is_secret { SECRET_LENGTH_MIN } else { LENGTH_MIN };
+            redaction.add(name, value, LENGTH_MIN);
+        }
+        redaction
+    }
 
-            // Logs are recorded line by line, and messages are JSON.
-            let mut forms = vec![escaped(value), value.clone()];
-            forms.extend(value.lines().map(|line| line.trim().to_owned()));
-            forms.dedup();
-            for private in forms.into_iter().filter(|form| form.len() >= length_min) {
-                rules.push(Rule { private, public: placeholder(name), is_dir: false });
-            }
-
-            // The pattern of a point has only the words of a line or a path, and must stay valid.
-            let words = CallKind::of(Call::Log, value).pattern;
-            if words.contains(".*") && words.len() >= LENGTH_MIN && !value.starts_with('/') {
-                rules.push(Rule { private: words, public: ".*".to_owned(), is_dir: false });
-            }
+    /// Adds the rules for the forms of a value that have at least this many bytes.
+    fn add(&mut self, name: &str, value: &str, length_min: usize) {
+        // Logs are recorded line by line, messages are JSON, and reports are XML or HTML.
+        let markup = maud::html! { (value) }.into_string();
+        let mut forms = BTreeSet::from([escaped(value), markup, value.to_owned()]);
+        forms.extend(value.lines().map(|line| line.trim().to_owned()));
+        for private in forms.into_iter().filter(|form| form.len() >= length_min) {
+            self.rules.push(Rule { private, public: placeholder(name), is_dir: false });
         }
 
-        rules.sort_by_key(|rule| Reverse(rule.private.len()));
-        Self { rules }
+        // The pattern of a point has only the words of a line or a path, and must stay valid.
+        let words = CallKind::of(Call::Log, value).pattern;
+        if words.contains(".*") && words.len() >= LENGTH_MIN && !value.starts_with('/') {
+            self.rules.push(Rule { private: words, public: ".*".to_owned(), is_dir: false });
+        }
+        self.rules.sort_by_key(|rule| Reverse(rule.private.len()));
     }
 
     /// A text without private values.
@@ -100,9 +119,20 @@ impl Redaction {
         self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(&text))
     }
 
-    /// Whether the value of a variable is replaced by its name.
-    pub fn hides(&self, name: &str, value: &str) -> bool {
-        self.text(value) == placeholder(name)
+    /// Whether a text has a private value.
+    pub fn changes(&self, text: &str) -> bool {
+        self.text(text) != text
+    }
+
+    /// Removes the private values from a file.
+    ///
+    /// # Errors
+    /// If it cannot be read or written.
+    pub fn rewrite(&self, path: &Path) -> io::Result<()> {
+        if self.rules.is_empty() {
+            return Ok(());
+        }
+        self.file(path, &fs::read(path)?).map_or(Ok(()), |text| fs::write(path, text))
     }
 
     /// The content of a file without private values, or `None` if it has none.
@@ -199,12 +229,8 @@ impl Rule {
 
 /// The words that the files of a run have in any environment.
 fn vocabulary(scenario: &Scenario) -> String {
-    // Values of `--set` and patterns of points may have come from the environment.
-    let mut plain = scenario.clone();
-    plain.cluster.parameters.retain(|_, value| !value.is_str());
-    plain.faults.iter_mut().for_each(|scheduled| scheduled.point = None);
-
-    let mut parts = vec![plain.to_toml(), scenario.id.clone(), scenario.label()];
+    let flags = Subject::of(scenario).line(&[]);
+    let mut parts = vec![scenario.to_toml(), flags, scenario.id.clone(), scenario.label()];
     parts.push("splitbrain violated false".to_owned());
     parts.extend(scenario.topology().scopes().iter().filter_map(|scope| scope.system.text.clone()));
     parts.extend(scenario.checks().all().iter().map(ToString::to_string));
@@ -244,9 +270,15 @@ fn escaped(text: &str) -> String {
     quoted[1..quoted.len() - 1].to_owned()
 }
 
-/// The argument of `--env` for a hidden value. The shell fills it in, or says that it is not set.
-pub fn from_shell(name: &str) -> String {
-    format!("{name}=\"${{{name}?}}\"")
+/// A text without the known [`secrets`].
+#[must_use]
+pub fn masked(text: &str) -> String {
+    Redaction::of_secrets().text(text)
+}
+
+/// The variables of this process.
+pub fn environment() -> impl Iterator<Item = (String, String)> {
+    env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
 }
 
 /// What stands for the value of a variable.
@@ -261,9 +293,11 @@ mod tests {
     fn redaction() -> Redaction {
         let others = ["/home/ada/build", "/usr/bin"].into_iter().map(Path::new);
         let dirs = rules_of_dirs("/home/ada/db".as_ref(), Some("/home/ada".as_ref()), others);
-        let variables =
-            [("JOB", "12345678"), ("CI", "true"), ("PASS", "a\"b\"c"), ("URL", "db://ada:pw@x")];
-        Redaction::new(dirs, &variables.map(|(name, value)| (name.into(), value.into())))
+        let variables = [("JOB", "12345678"), ("CI", "true"), ("URL", "db://ada:pw@x")];
+        let mut redaction =
+            Redaction::new(dirs, &variables.map(|(name, value)| (name.into(), value.into())));
+        redaction.add("PASS", "a\"b\"c", secrets::LENGTH_MIN);
+        redaction
     }
 
     #[test]

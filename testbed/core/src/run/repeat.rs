@@ -35,6 +35,8 @@ pub(crate) struct Fingerprint {
     command: Vec<String>,
     environment: BTreeMap<String, String>,
     files: BTreeMap<String, String>,
+    #[serde(default)]
+    platform: BTreeMap<String, String>,
 }
 
 /// The SipHash-1-3 of a value, in hexadecimal. Names of files contain it, so the algorithm is
@@ -81,7 +83,27 @@ impl Fingerprint {
 
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let command = inputs.command.iter().map(|word| redaction.text(word)).collect();
-        Self { version, command, environment, files }
+        Self { version, command, environment, files, platform: inputs.platform.clone() }
+    }
+
+    /// How the platform of a later run differs, each fact with the words that only one run has.
+    fn other_platform(&self, later: &Inputs) -> Vec<String> {
+        let only_in = |own: &str, other: &str| {
+            let words = own.split(' ').filter(|word| !other.split(' ').any(|other| other == *word));
+            shortened(&Vec::from_iter(words).join(" "), 80)
+        };
+
+        let mut changes = Vec::new();
+        for (name, now) in &later.platform {
+            if let Some(before) = self.platform.get(name).filter(|before| *before != now) {
+                changes.push(format!(
+                    "{name} (before: {:?}, now: {:?})",
+                    only_in(before, now),
+                    only_in(now, before)
+                ));
+            }
+        }
+        changes
     }
 
     /// The inputs that differ from those of a later run.
@@ -109,6 +131,10 @@ impl Fingerprint {
                 changes.push(format!("the variable {name}"));
             }
         }
+
+        // They may be the cause of a divergence, as `__pycache__` can be, or only its effect.
+        let further = later.files.keys().filter(|path| !self.files.contains_key(*path));
+        changes.extend(further.map(|path| format!("{path} (not read before)")));
         changes
     }
 }

@@ -86,6 +86,8 @@ pub struct Inputs {
     pub environment: BTreeMap<String, String>,
     /// The paths that they have tried to read or to run.
     pub files: BTreeSet<PathBuf>,
+    /// What no run can choose, such as the features of the processor, by its name in a message.
+    pub platform: BTreeMap<String, String>,
 }
 
 /// The messages between programs, and between them and the services.

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checker::text::quoted;
 use serde::{Deserialize, Serialize};
 
+use crate::secrets::shell_word;
 use crate::spec::scenario::Scenario;
 use crate::spec::system::{Source, text};
-use crate::workload::{CommandLine, shell_line};
+use crate::workload::CommandLine;
 
 /// The flags whose effect a scenario file does not keep.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub struct Subject {
     pub env: BTreeMap<String, String>,
     /// `--scratch`.
     pub scratch: Vec<String>,
+    /// `--output`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<String>,
 }
 
 impl Subject {
@@ -43,6 +46,7 @@ impl Subject {
             workload: scenario.workload.kind.file().map(normalized),
             set: system.settings.iter().map(|(name, value)| (name.clone(), text(value))).collect(),
             upgrade: system.upgrade.iter().map(|(name, new)| (name.clone(), text(new))).collect(),
+            outputs: scenario.sut.outputs.clone(),
             ..Self::default()
         };
 
@@ -73,10 +77,10 @@ impl Subject {
         scenario.system().named_files().into_iter().chain(of_command.map(PathBuf::from)).collect()
     }
 
-    /// The flags as on a command line. `more` follow those that name the system.
+    /// The flags as on a command line, without secrets. `more` follow those that name the system.
     #[must_use]
     pub fn line(&self, more: &[String]) -> String {
-        let flag = |name: &str, value: &str| format!("--{name} {}", quoted(value));
+        let flag = |name: &str, value: &str| format!("--{name} {}", shell_word(value));
 
         let mut words = Vec::from_iter(self.system.iter().map(|file| flag("system", file)));
         words.extend(self.bin.iter().map(|file| flag("bin", file)));
@@ -86,11 +90,26 @@ impl Subject {
             words.extend(values.iter().map(|(key, value)| flag(name, &format!("{key}={value}"))));
         }
         words.extend(self.scratch.iter().map(|pattern| flag("scratch", pattern)));
+        words.extend(self.outputs.iter().map(|path| flag("output", path)));
 
         if !self.arguments.is_empty() {
-            words.push(format!("-- {}", shell_line(&self.arguments)));
+            words.push("--".to_owned());
+            words.extend(self.arguments.iter().map(|word| shell_word(word)));
         }
         words.join(" ")
+    }
+
+    /// The settings and variables whose values match, and the arguments if any of them does.
+    #[must_use]
+    pub fn only(&self, matches: impl Fn(&str) -> bool) -> Self {
+        let Self { mut arguments, mut set, mut upgrade, mut env, .. } = self.clone();
+        if !arguments.iter().any(|word| matches(word)) {
+            arguments.clear();
+        }
+        for values in [&mut set, &mut upgrade, &mut env] {
+            values.retain(|_, value| matches(value));
+        }
+        Self { arguments, set, upgrade, env, ..Self::default() }
     }
 
     /// All values.
@@ -103,6 +122,7 @@ impl Subject {
             .chain(self.upgrade.values_mut())
             .chain(self.env.values_mut())
             .chain(&mut self.scratch)
+            .chain(&mut self.outputs)
     }
 }
 

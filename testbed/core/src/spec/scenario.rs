@@ -71,6 +71,8 @@ pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, Target};
 pub use self::topology::{Cluster, Part, Scope, Topology};
 pub use self::upgrade::Upgrade;
+pub use self::validate::is_harmless_setting;
+use crate::date::Date;
 use crate::name::Name;
 use crate::spec::system::{DiskModel, System, UNNAMED, Variant};
 use crate::workload::CommandLine;
@@ -142,6 +144,8 @@ pub struct Scenario {
     pub title: String,
     /// Default seed.
     pub seed: Option<u64>,
+    /// When a run begins. `None` is [`Date::FIXED`].
+    pub date: Option<Date>,
     /// What has written the file, if that was because its seed has failed.
     pub origin: Option<Origin>,
     /// The faults that a seed has added.

@@ -367,7 +367,7 @@ impl System {
         }
     }
 
-    fn parse_setting(&self, name: &str, text: &str) -> Result<toml::Value, Problem> {
+    pub(crate) fn parse_setting(&self, name: &str, text: &str) -> Result<toml::Value, Problem> {
         if name == "nodes" {
             return match text.parse::<u16>() {
                 Ok(nodes @ 1..=1000) => Ok(i64::from(nodes).into()),

@@ -5,7 +5,7 @@
 
 pub mod templates;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use checker::text::quoted;
@@ -28,9 +28,6 @@ pub struct CommandLine {
     pub environment: Vec<(String, String)>,
     /// `--timeout`, which overrides that of the scenario.
     pub timeout: Option<Duration>,
-    /// The directories in which runs are saved. They change from run to run, so the command must
-    /// not see them.
-    pub hidden: Vec<PathBuf>,
 }
 
 impl CommandLine {

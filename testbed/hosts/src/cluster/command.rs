@@ -51,9 +51,10 @@ pub(super) fn start(
         environment.push(("ANTITHESIS_OUTPUT_DIR".to_owned(), output_dir.display().to_string()));
     }
 
+    let words = Vec::from_iter(words.iter().map(|word| layout.seen_text(word)));
     let log = layout.log(Endpoint::Clients, Some(&format!("command-{session}")));
     let launch = Launch {
-        script: format!("exec {}", shell_line(words)),
+        script: format!("exec {}", shell_line(&words)),
         purpose: Purpose::Command { session, environment, dir: std::env::current_dir()? },
         log: layout.sandbox().append(&log)?,
     };

@@ -12,6 +12,7 @@ use testbed::cluster::Endpoint;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::DiskFault;
 
+use crate::host::Hosts;
 use crate::host::disks::Disks;
 use crate::host::layout::Layout;
 
@@ -32,26 +33,21 @@ impl Missed {
     }
 
     /// Notes that a fault has hit the disk of a host just now.
-    pub(super) fn note_fault(
-        &mut self,
-        layout: &Layout,
-        disks: Option<&Disks>,
-        host: Endpoint,
-        fault: DiskFault,
-    ) {
+    pub(super) fn note_fault(&mut self, hosts: &dyn Hosts, host: Endpoint, fault: DiskFault) {
         // This one is about the files that it names.
         if matches!(fault, DiskFault::BitFlipIn(_)) {
             return;
         }
 
+        let layout = hosts.layout();
         let missed = self.0.entry(host).or_default();
-        missed.extend(disks.into_iter().flat_map(|disks| disks.changed_outside(host)));
+        missed.extend(hosts.changed_outside(host));
         if fault.replaces_data() {
             missed.extend(layout.changed_beside_data(host));
         }
 
         // In real time, nothing shows who has written a file. So all of `{shared}` is suspect.
-        if fault.replaces_data() && disks.is_none() {
+        if fault.replaces_data() && hosts.hardware().is_none() {
             missed.extend(layout.changed_beside_data(Endpoint::Clients));
         }
     }
@@ -122,8 +118,13 @@ fn sort_out<'a>(
         }
 
         let mut patterns = layout.scope(host).variant.disk.scratch.iter();
-        let is_scratch = patterns
-            .any(|pattern| pattern.covers(if pattern.is_absolute() { file } else { &name }));
+        let mut outputs = layout.scenario().sut.outputs.iter();
+        let real = layout.real_path(file);
+        let is_scratch = outputs.any(|output| file.starts_with(layout.seen_path(output.as_ref())))
+            || patterns.any(|pattern| match pattern.is_absolute() {
+                true => pattern.covers(file) || pattern.covers(&real),
+                false => pattern.covers(&name),
+            });
         let kind = if is_scratch { &mut names.scratch } else { &mut names.data };
         kind.insert(printable(&name.to_string_lossy()).into());
     }
@@ -133,13 +134,13 @@ fn sort_out<'a>(
 /// The name of a file in messages and patterns.
 fn name_of(layout: &Layout, host: Endpoint, file: &Path) -> PathBuf {
     let bases = [
-        ("{dir}", Some(layout.seen_dir(host))),
-        ("{shared}", Some(layout.seen_shared(layout.scope(host)))),
-        (".", layout.scope(host).dir().canonicalize().ok()),
+        ("{dir}", layout.seen_dir(host)),
+        ("{shared}", layout.seen_shared(layout.scope(host))),
+        (".", layout.seen_path(layout.scope(host).dir())),
     ];
     bases
         .into_iter()
-        .find_map(|(name, base)| Some(Path::new(name).join(file.strip_prefix(base?).ok()?)))
+        .find_map(|(name, base)| Some(Path::new(name).join(file.strip_prefix(base).ok()?)))
         .unwrap_or_else(|| file.to_owned())
 }
 

@@ -1,7 +1,7 @@
 //! The data of a node: where it is, and its replacement.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -41,7 +41,8 @@ impl Listing {
             let Ok(file) = entry.metadata() else { continue };
 
             let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut dir| dir.next().is_none());
-            if file.is_file() || file.is_symlink() {
+            // In the private layer of a root, a device stands for a file that was removed.
+            if file.is_file() || file.is_symlink() || file.file_type().is_char_device() {
                 let version =
                     Version::File { size: file.len(), modified: (file.mtime(), file.mtime_nsec()) };
                 files.insert(name.to_owned(), version);

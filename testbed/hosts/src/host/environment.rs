@@ -1,39 +1,53 @@
-//! The environment of programs in virtual time. It is an input of a run, so they get only the
-//! variables that they may need.
+//! Which variables of the user programs get in virtual time. Each is an input of the run, and may
+//! be a secret, so they are few.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use memchr::memmem;
 use parking_lot::Mutex;
+use testbed::run::redaction::environment;
 use testbed::spec::system::NodeCommand;
 
-type Variables = BTreeMap<String, String>;
+pub(crate) type Variables = BTreeMap<String, String>;
 
-/// Beginnings of the variables that runtimes and version managers need.
-const NEEDED: &str = "PATH HOME LANG LC_ TZ LD_ PYTHON PYENV VIRTUAL_ENV CONDA UV_ RUBY RBENV \
-                      GEM_ BUNDLE_ NODE NVM_ VOLTA DENO BUN_ JAVA JDK_ CLASSPATH GO RUST CARGO \
-                      DOTNET ERL_ ASDF MISE NIX";
+/// Variables that programs do not get, in either case. A proxy cannot reach the cluster.
+pub(crate) const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "all_proxy"];
+
+/// The variables that tell a runtime where its code is. Without them, another program would run.
+const OF_CODE: &str = "BUNDLE_GEMFILE BUNDLE_PATH CLASSPATH DOTNET_ROOT ERL_LIBS GEM_HOME GEM_PATH \
+                       LD_LIBRARY_PATH LD_PRELOAD NIX_LD NIX_LD_LIBRARY_PATH NODE_PATH PERL5LIB \
+                       PYTHONHOME PYTHONPATH RUBYLIB RUBYOPT VIRTUAL_ENV";
 
 /// Beginnings of the variables that differ from shell to shell. Many programs have their names.
 const VOLATILE: &str = "_ PWD OLDPWD SHLVL SHELL TERM COLOR LS_COLORS LINES COLUMNS TMUX STY \
-                        SSH_ XDG_ DBUS_ DISPLAY WAYLAND WINDOW HOSTNAME";
+                        SSH_ XDG_ DBUS_ DISPLAY WAYLAND WINDOW HOSTNAME LANGUAGE LC_ TMPDIR \
+                        SPLITBRAIN_STAGE SPLITBRAIN_TODAY";
 
-/// Variables that keep a runtime from using files that an earlier run has left.
-const FIXED: [(&str, &str); 2] =
-    [("PYTHONDONTWRITEBYTECODE", "1"), ("_JAVA_OPTIONS", "-XX:-UsePerfData")];
+/// A compiled program has any shorter name by chance, such as `CI`.
+const COMPILED_NAME_MIN: usize = 3;
 
-/// The variables of runtimes, and those whose names occur in these contents of files.
-pub(crate) fn reduced(files: &[Vec<u8>]) -> Variables {
-    let is_among =
-        |name: &str, all: &str| all.split_whitespace().any(|start| name.starts_with(start));
-    let is_named =
-        |name: &str| files.iter().any(|file| memchr::memmem::find(file, name.as_bytes()).is_some());
+/// The variables that locate code, and those whose names occur in these contents of files.
+pub(crate) fn named_in(files: &[Vec<u8>]) -> Variables {
+    let is_passed = |name: &str| {
+        let is_volatile = VOLATILE.split(' ').any(|start| name.starts_with(start))
+            || PROXIES.contains(&&*name.to_lowercase());
+        OF_CODE.split(' ').any(|needed| needed == name)
+            || (!is_volatile && files.iter().any(|file| has_name(file, name)))
+    };
+    environment().filter(|(name, _)| is_passed(name)).collect()
+}
 
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, _)| is_among(name, NEEDED) || (!is_among(name, VOLATILE) && is_named(name)))
-        .chain(FIXED.map(|(name, value)| (name.into(), value.into())))
-        .collect()
+fn has_name(file: &[u8], name: &str) -> bool {
+    // Compilers put one string right after another.
+    if file.starts_with(b"\x7fELF") {
+        return name.len() >= COMPILED_NAME_MIN && memmem::find(file, name.as_bytes()).is_some();
+    }
+
+    let is_in_name =
+        |byte: Option<&u8>| byte.is_some_and(|it| it.is_ascii_alphanumeric() || *it == b'_');
+    memmem::find_iter(file, name.as_bytes())
+        .any(|start| !is_in_name(file[..start].last()) && !is_in_name(file.get(start + name.len())))
 }
 
 /// The same for the program of a node.
@@ -44,10 +58,8 @@ pub(crate) fn of_node(program: &NodeCommand) -> Variables {
     // The program may be an interpreter, and its script an argument.
     let mut paths = vec![program.path.clone()];
     paths.extend(program.arguments.iter().map(PathBuf::from).filter(|path| path.is_file()));
-    let select = |paths: &Vec<PathBuf>| {
-        let files: Vec<_> = paths.iter().filter_map(|path| std::fs::read(path).ok()).collect();
-        reduced(&files)
-    };
+    let select =
+        |paths: &Vec<PathBuf>| named_in(&Vec::from_iter(paths.iter().flat_map(std::fs::read)));
 
     KNOWN.lock().entry(paths).or_insert_with_key(select).clone()
 }

@@ -185,8 +185,13 @@ struct Pipes {
 }
 
 impl NativeProcess {
-    /// Starts a command in the network of the calling thread.
-    pub(crate) fn start(layout: &Layout, host: Endpoint, launch: Launch) -> io::Result<Self> {
+    /// Starts a command in the network of the calling thread. `confine` gets it just before that.
+    pub(crate) fn start(
+        layout: &Layout,
+        host: Endpoint,
+        launch: Launch,
+        confine: impl FnOnce(&mut Command) -> io::Result<()>,
+    ) -> io::Result<Self> {
         let Launch { script, purpose, log } = launch;
         let mut command = match &purpose {
             Purpose::Node(node) => {
@@ -206,7 +211,9 @@ impl NativeProcess {
             command.env(VARIABLE, assertions::renew(layout, host, &name));
         }
 
-        command.stdin(Stdio::null()).stderr(log.try_clone()?);
+        // Through a descriptor of the host's /dev/null, root could change that file.
+        let (no_input, _) = io::pipe()?;
+        command.stdin(no_input).stderr(log.try_clone()?);
         let mut node_pipes = None;
         match purpose {
             Purpose::Node(_) => {
@@ -227,6 +234,7 @@ impl NativeProcess {
             }
         };
 
+        confine(&mut command)?;
         let log = Log::rest_of(&log)?;
         Ok(Self { process: ProcessGroup::spawn(&mut command)?, node_pipes, log, pipes: None })
     }

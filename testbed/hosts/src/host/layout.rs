@@ -22,14 +22,19 @@ use std::sync::Arc;
 use checker::text::quoted;
 use nix::unistd::getuid;
 use parking_lot::Mutex;
+use root::Root;
 use testbed::cluster::Endpoint;
 use testbed::installed::search_path;
+use testbed::paths::real_path;
 use testbed::plan::Plan;
 use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
 
 use super::data::Listing;
+use super::environment::PROXIES;
+use super::files;
+use super::named::Named;
 use super::sandbox::Sandbox;
 use super::user::User;
 use crate::error::{Error, unusable};
@@ -49,9 +54,6 @@ pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
 /// The first three bytes of the addresses in a network that a cluster has to itself.
 pub(crate) const OWN_SUBNET: [u8; 3] = [10, 77, 0];
 
-/// Variables that programs do not get, in either case. A proxy cannot reach the cluster.
-pub(crate) const PROXIES: [&str; 3] = ["http_proxy", "https_proxy", "all_proxy"];
-
 /// A process of a node or a service.
 pub(crate) struct Server<'a> {
     /// Its name, if the host has several.
@@ -70,8 +72,8 @@ pub struct Layout {
     plan: Plan,
     subnet: [u8; 3],
     sandbox: Sandbox,
-    /// The path at which programs see the sandbox.
-    seen_at: PathBuf,
+    /// What the roots of all hosts have in common. `None` if they use the real files.
+    root: Option<Root>,
     /// The users of the servers by their names, if they are not the one of this program.
     users: BTreeMap<String, User>,
     /// The hosts of all services.
@@ -86,10 +88,9 @@ fn shared_dir(scope: Scope<'_>) -> PathBuf {
 }
 
 impl Layout {
-    /// Creates the directories of all hosts.
+    /// Creates the directories of hosts that use the real files.
     pub(crate) fn create(plan: Plan, sandbox: Sandbox, subnet: [u8; 3]) -> Result<Self, Error> {
-        let seen_at = sandbox.dir().to_owned();
-        let mut layout = Self::mounted(plan, sandbox, seen_at, subnet)?;
+        let mut layout = Self::new(plan, sandbox, None, subnet)?;
 
         for scope in layout.plan.scenario.topology().scopes() {
             if let Some(name) = scope.user().filter(|_| getuid().is_root()) {
@@ -101,11 +102,16 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The same for programs that see the sandbox at another path, and own it whatever their user.
-    pub(crate) fn mounted(
+    /// The same for hosts with their own roots, user and network.
+    pub(crate) fn isolated(plan: Plan, sandbox: Sandbox, named: &Named) -> Result<Self, Error> {
+        let root = files::root_of(&plan.scenario, named, sandbox.dir())?;
+        Self::new(plan, sandbox, Some(root), OWN_SUBNET)
+    }
+
+    fn new(
         plan: Plan,
         sandbox: Sandbox,
-        seen_at: PathBuf,
+        root: Option<Root>,
         subnet: [u8; 3],
     ) -> Result<Self, Error> {
         let layout = Self {
@@ -113,7 +119,7 @@ impl Layout {
             plan,
             subnet,
             sandbox,
-            seen_at,
+            root,
             users: BTreeMap::new(),
             assertions: Mutex::default(),
             given: Mutex::default(),
@@ -207,14 +213,64 @@ impl Layout {
         self.sandbox.dir().join(host.to_string())
     }
 
+    /// What the roots of all hosts have in common.
+    ///
+    /// # Panics
+    /// If they use the real files.
+    pub(crate) fn root(&self) -> &Root {
+        self.root.as_ref().expect("the hosts have their own roots")
+    }
+
+    /// The directories of the sandbox that a host with its own root has. Clients and actions may
+    /// use that of any node, and nodes on pipes have no `{shared}`.
+    pub(crate) fn dirs_seen_by(&self, host: Endpoint) -> Vec<PathBuf> {
+        if host == Endpoint::Clients {
+            return vec![PathBuf::new()];
+        }
+        let shared = self.node_command().is_none().then_some(Endpoint::Clients);
+        [host].into_iter().chain(shared).map(|owner| owner.to_string().into()).collect()
+    }
+
+    /// The absolute path without links at which programs see a file of the user.
+    pub(crate) fn seen_path(&self, path: &Path) -> PathBuf {
+        let real = real_path(path);
+        self.root.as_ref().map(|root| root.seen_path(&real)).unwrap_or(real)
+    }
+
+    /// An argument or the value of a variable, with the paths of existing files as programs see
+    /// them. A path of one name, such as `/app`, may be that of a URL, and stays.
+    pub(crate) fn seen_text(&self, text: &str) -> String {
+        let seen = |part: &str| {
+            let path = Path::new(part);
+            let root = self.root.as_ref()?;
+            let seen = root.seen_path(path);
+
+            // Whether an output exists on the host changes from run to run.
+            let is_input = || path.exists() && root.host_path(&seen).is_some();
+            let slash = if part.ends_with('/') { "/" } else { "" };
+            (seen != path && path.iter().count() > 2 && is_input())
+                .then(|| format!("{}{slash}", seen.display()))
+        };
+        Vec::from_iter(text.split(':').map(|part| seen(part).unwrap_or(part.to_owned()))).join(":")
+    }
+
+    /// The path that the user knows of what programs see.
+    pub(crate) fn real_path(&self, seen: &Path) -> PathBuf {
+        self.root.as_ref().and_then(|root| root.host_path(seen)).unwrap_or_else(|| seen.to_owned())
+    }
+
+    fn seen_sandbox(&self) -> &Path {
+        if self.root.is_some() { root::RUN.as_ref() } else { self.sandbox.dir() }
+    }
+
     /// The path at which programs see the directory of a host.
     pub(crate) fn seen_dir(&self, host: Endpoint) -> PathBuf {
-        self.seen_at.join(host.to_string())
+        self.seen_sandbox().join(host.to_string())
     }
 
     /// The same for the `{shared}` of a file.
     pub(crate) fn seen_shared(&self, scope: Scope<'_>) -> PathBuf {
-        self.seen_at.join(shared_dir(scope))
+        self.seen_sandbox().join(shared_dir(scope))
     }
 
     /// The data directory of a host.
@@ -324,7 +380,7 @@ impl Layout {
         }
 
         // A `user` may be unable to enter it, as with the directory of the outermost file.
-        let dir = scope.dir().canonicalize().unwrap_or_else(|_| scope.dir().to_owned());
+        let dir = self.seen_path(scope.dir());
         format!("cd {} 2> /dev/null; {script}", quoted(&dir.to_string_lossy()))
     }
 

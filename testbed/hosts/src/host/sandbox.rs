@@ -88,7 +88,7 @@ fn locks(parent: &Path) -> Result<PathBuf, Error> {
 /// Creates a directory for this user alone, whose name nobody can predict.
 fn create_dir(parent: &Path, prefix: &str) -> io::Result<TempDir> {
     let private = Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix(prefix).permissions(private).tempdir_in(parent)
+    tempfile::Builder::new().prefix(prefix).permissions(private).tempdir_in(parent.canonicalize()?)
 }
 
 /// A shell script that removes a sandbox whatever its permissions, unless it has a mount. Before
@@ -187,7 +187,7 @@ impl Sandbox {
         Ok(all)
     }
 
-    /// Its directory, as an absolute path.
+    /// Its directory, as an absolute path without links.
     pub fn dir(&self) -> &Path {
         &self.dir
     }

@@ -1,6 +1,6 @@
 //! The `user` of a system file, for servers that refuse to run as root.
 //!
-//! An ordinary user needs none: they keep their id, also in the namespaces of the backend `local`.
+//! Only root on the backend `plain` needs it, since a machine with its own root has its own user.
 //! Root switches to that user. But root in a container may be in a user namespace that has no other
 //! id. There, the server gets a nested namespace, in which root's id appears as the user's.
 
@@ -25,7 +25,7 @@ pub(super) struct User {
 }
 
 /// Finds a user of this machine.
-pub(crate) fn account(name: &str) -> Result<nix::unistd::User, Error> {
+fn account(name: &str) -> Result<nix::unistd::User, Error> {
     match nix::unistd::User::from_name(name) {
         Ok(Some(account)) => Ok(account),
         _ => Err(Error::NoSuchUser { name: name.to_owned() }),

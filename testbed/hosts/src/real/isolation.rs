@@ -1,160 +1,165 @@
-//! What a host of the backend `local` has to itself besides its network: its name, its System V
-//! IPC, and directories such as `/tmp`.
+//! What a host of the backend `local` has to itself besides its network: its root, its user, its
+//! name and its System V IPC.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Permissions};
-use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::{env, io, thread};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, OnceLock};
+use std::thread;
 
-use nix::libc;
-use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
+use root::{Entry, Mounts, RUN};
+use rustix::path::Arg as _;
 use testbed::cluster::Endpoint;
-use world::PRIVATE_DIRECTORIES;
 
+use crate::host::data::Listing;
+use crate::host::files::USER_VARIABLES;
 use crate::host::layout::Layout;
-use crate::host::visible::{self, RUN};
 
 const HOSTS: &str = "/etc/hosts";
 
-/// The mount, IPC and UTS namespaces of the nodes and the services. Clients differ from the runner
-/// only in their host names.
+/// Variables that name directories which only the real machine has.
+const OF_HOST: [&str; 2] = ["TMPDIR", "XDG_RUNTIME_DIR"];
+
+/// The namespaces of a node, of a service, or of the clients.
 pub(super) struct Isolation {
-    namespaces: BTreeMap<Endpoint, Vec<File>>,
+    /// Those of the mounts, the IPC, the name and the user, in the order in which they are entered.
+    namespaces: Arc<[File; 4]>,
+    mounts: Mounts,
+    ignores_permissions: bool,
+    root: File,
+    layer: OwnedFd,
+    /// What the private layer had before the first start of the servers.
+    given: OnceLock<Listing>,
 }
 
 impl Isolation {
-    /// The hosts do not see what is mounted afterwards.
-    pub(super) fn create(layout: &Layout) -> io::Result<Self> {
-        let visible = visible_paths(layout)?;
+    /// Creates the namespaces of a host. It does not see what is mounted afterwards.
+    pub(super) fn create(layout: &Layout, host: Endpoint) -> io::Result<Self> {
+        let mut root = layout.root().clone();
+        root.put("/sys", Entry::ReadOnly("/sys".into()));
 
-        let of_machine = fs::read_to_string(HOSTS).unwrap_or_default();
+        let known = layout.known_hosts(host).into_iter();
+        let names = String::from_iter(known.map(|(name, ip)| format!("{ip} {name}\n")));
+        root.put(HOSTS, Entry::File(names + &fs::read_to_string(HOSTS).unwrap_or_default()));
 
-        let mut namespaces = BTreeMap::new();
-        for host in layout.hosts().chain([Endpoint::Clients]) {
-            let known = layout.known_hosts(host).into_iter();
-            let names = String::from_iter(known.map(|(name, ip)| format!("{ip} {name}\n")));
-            let names = names + &of_machine;
-
-            let create = || match host {
-                Endpoint::Clients => enter_with_names(layout, &names),
-                _ => enter_new_namespaces(host, &visible, &names),
-            };
-            let created = thread::scope(|scope| scope.spawn(create).join());
-            namespaces.insert(host, created.expect("the thread does not panic")?);
-        }
-        Ok(Self { namespaces })
-    }
-
-    /// Moves the calling thread to a host for good.
-    pub(super) fn enter(&self, host: Endpoint) -> io::Result<()> {
-        let Some(namespaces) = self.namespaces.get(&host) else { return Ok(()) };
-
-        // Entering a mount namespace resets the working directory, which threads normally share.
-        let working_dir = env::current_dir()?;
-        unshare(CloneFlags::CLONE_FS)?;
-        for namespace in namespaces {
-            setns(namespace, CloneFlags::empty())?;
-        }
-        env::set_current_dir(working_dir)
-    }
-}
-
-fn visible_paths(layout: &Layout) -> io::Result<BTreeSet<PathBuf>> {
-    let working_dir = fs::canonicalize(layout.working_dir())?;
-    let environment = env::vars_os()
-        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
-        .collect();
-    let mut paths =
-        visible::paths(&visible::sources(layout, &working_dir), &environment, &working_dir);
-
-    for dir in [layout.sandbox().dir(), layout.working_dir(), Path::new(".")] {
-        paths.extend(visible::mount_for(&std::path::absolute(dir)?));
-        paths.extend(visible::mount_for(&fs::canonicalize(dir)?));
-    }
-    paths.retain(|path| path.is_dir() || path.is_file());
-    Ok(paths)
-}
-
-/// Moves the calling thread into a mount namespace whose `/etc/hosts` is `names`, and returns that.
-fn enter_with_names(layout: &Layout, names: &str) -> io::Result<Vec<File>> {
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    if Path::new(HOSTS).exists() {
-        let own = layout.sandbox().dir().join(".hosts");
-        fs::write(&own, names)?;
-        bind(&own, Path::new(HOSTS))?;
-    }
-    Ok(vec![File::open("/proc/thread-self/ns/mnt")?])
-}
-
-/// Moves the calling thread into new namespaces, and returns them. `names` is their `/etc/hosts`.
-fn enter_new_namespaces(
-    host: Endpoint,
-    visible: &BTreeSet<PathBuf>,
-    names: &str,
-) -> io::Result<Vec<File>> {
-    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
-
-    // These are opened before they are covered.
-    let open = |path| File::options().read(true).custom_flags(libc::O_PATH).open(path);
-    let sources = visible.iter().map(open).collect::<io::Result<Vec<File>>>()?;
-    cover_directories()?;
-
-    if Path::new(HOSTS).exists() {
-        let own = Path::new("/tmp/.splitbrain-hosts");
-        fs::write(own, names)?;
-        fs::set_permissions(own, Permissions::from_mode(0o644))?;
-        bind(own, Path::new(HOSTS))?;
-        nix::unistd::sethostname(host.to_string())?;
-    }
-
-    for (path, source) in visible.iter().zip(sources) {
-        if source.metadata()?.is_dir() {
-            fs::create_dir_all(path)?;
-        } else if !path.exists() {
-            fs::create_dir_all(path.parent().unwrap_or(path))?;
-            File::create_new(path)?;
-        }
-        bind(format!("/proc/thread-self/fd/{}", source.as_raw_fd()).as_ref(), path)?;
-    }
-
-    ["mnt", "ipc", "uts"]
-        .iter()
-        .map(|kind| File::open(format!("/proc/thread-self/ns/{kind}")))
-        .collect()
-}
-
-/// Replaces the private directories by empty ones. `/run` keeps its links, and the directories that
-/// packages expect, such as `/run/mysqld`.
-fn cover_directories() -> io::Result<()> {
-    for dir in PRIVATE_DIRECTORIES.map(Path::new) {
-        // A link, such as one from `/var/tmp` to `/tmp`, stays a link.
-        if !dir.is_dir() || (dir.is_symlink() && dir != "/tmp") {
-            continue;
+        for name in layout.dirs_seen_by(host) {
+            root.put(Path::new(RUN).join(&name), Entry::Shared(layout.sandbox().dir().join(name)));
         }
 
-        let mut kept = Vec::new();
-        if dir == RUN {
-            let paths = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
-            let paths = paths.filter(|path| path.is_symlink() || path.is_dir());
-            kept.extend(paths.map(|path| (fs::read_link(&path).ok(), path)));
-        }
+        let user = create_user_namespace()?;
+        let mounts = Mounts::of(&root);
+        on_own_thread(|| {
+            unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
+            nix::unistd::sethostname(host.to_string())?;
+            let layer = mounts.enter().map_err(|failure| mounts.explain(failure))?;
 
-        mount(Some("tmpfs"), dir, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
-        for (target, path) in kept {
-            if let Some(target) = target {
-                symlink(target, path)?;
-            } else {
-                fs::create_dir(&path)?;
-                fs::set_permissions(path, Permissions::from_mode(0o1777))?;
+            let open = |kind| File::open(format!("/proc/thread-self/ns/{kind}"));
+            Ok(Self {
+                namespaces: Arc::new([open("mnt")?, open("ipc")?, open("uts")?, user]),
+                mounts,
+                ignores_permissions: root.ignores_permissions,
+                root: File::open("/")?,
+                layer,
+                given: OnceLock::new(),
+            })
+        })
+    }
+
+    /// Lets a command run on the host.
+    #[expect(unsafe_code)]
+    pub(super) fn confine(&self, layout: &Layout, command: &mut Command) -> io::Result<()> {
+        let is_stated = |name: &str| command.get_envs().any(|(stated, _)| stated == name);
+        let defaults =
+            Vec::from_iter(USER_VARIABLES.into_iter().filter(|(name, _)| !is_stated(name)));
+        for name in Vec::from_iter(OF_HOST.into_iter().filter(|name| !is_stated(name))) {
+            command.env_remove(name);
+        }
+        command.envs(defaults);
+
+        let dir = layout.seen_path(command.get_current_dir().unwrap_or(".".as_ref()));
+        let dir = dir.into_c_str()?.into_owned();
+        let namespaces = self.namespaces.clone();
+        let ignores_permissions = self.ignores_permissions;
+
+        let enter = move || {
+            for namespace in &*namespaces {
+                setns(namespace, CloneFlags::empty())?;
             }
-        }
+            if ignores_permissions {
+                root::user::ignore_permissions()?;
+            }
+            rustix::thread::set_no_new_privs(true)?;
+            Ok(rustix::process::chdir(&*dir)?)
+        };
+        // SAFETY: The closure only makes system calls, and allocates nothing.
+        unsafe { command.pre_exec(enter) };
+        Ok(())
     }
-    Ok(())
+
+    /// Empties the temporary directories.
+    pub(super) fn reboot(&self) -> io::Result<()> {
+        on_own_thread(|| {
+            // Threads normally share their root.
+            unshare(CloneFlags::CLONE_FS)?;
+            setns(&self.namespaces[0], CloneFlags::CLONE_NEWNS)?;
+            self.mounts.reboot().map_err(|failure| self.mounts.explain(failure))
+        })
+    }
+
+    /// The path at which this process finds the root.
+    pub(super) fn root(&self) -> PathBuf {
+        path_of(&self.root)
+    }
+
+    /// What the private layer had at the first call.
+    pub(super) fn given_files(&self) -> &Listing {
+        self.given.get_or_init(|| self.list_layer())
+    }
+
+    /// The files of the private layer that have changed since then, as programs see them.
+    pub(super) fn changed_files(&self) -> Vec<PathBuf> {
+        let changed = self.list_layer().changes_since(self.given_files());
+        changed.iter().map(|name| Path::new("/").join(name)).collect()
+    }
+
+    fn list_layer(&self) -> Listing {
+        Listing::of(&path_of(&self.layer).join("."), |_| false)
+    }
 }
 
-fn bind(source: &Path, target: &Path) -> nix::Result<()> {
-    mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
+/// Creates a user namespace. Only a process with one thread can, so a shell does it.
+///
+/// Its programs have no rights over the mounts, and cannot reach the roots of other hosts through
+/// `/proc`.
+#[expect(unsafe_code)]
+fn create_user_namespace() -> io::Result<File> {
+    // In a container, /proc may have other ids than those that this process knows.
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", "read id rest < /proc/self/stat; echo $id; read rest"]);
+    // SAFETY: The closure only makes a system call.
+    unsafe { command.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) };
+    let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+
+    let mut line = String::new();
+    BufReader::new(shell.stdout.take().expect("it is a pipe")).read_line(&mut line)?;
+    let namespace = line.trim().parse().map_err(io::Error::other).and_then(|id| {
+        root::user::map_ids(id)?;
+        File::open(format!("/proc/{id}/ns/user"))
+    });
+
+    shell.wait()?; // This closes its input first.
+    namespace
+}
+
+/// Does work that changes the namespaces of its thread.
+fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| scope.spawn(work).join()).expect("the thread does not panic")
+}
+
+fn path_of(file: &impl AsRawFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }

@@ -6,8 +6,8 @@
 //!   └ runner does the work. Its threads create those of the hosts (`router.rs`, `isolation.rs`).
 //! ```
 //!
-//! The user keeps their id, since some servers refuse to run as root. The capabilities of the new
-//! namespaces pass to the runner as ambient ones.
+//! The user keeps their id. The capabilities of the new namespaces pass to the runner as ambient
+//! ones, but not to the programs of the hosts.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,9 +21,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getgid, getuid};
-use rustix::thread::{
-    CapabilitySet, capabilities, configure_capability_in_ambient_set, set_capabilities,
-};
+use rustix::thread::{capabilities, configure_capability_in_ambient_set, set_capabilities};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -100,21 +98,15 @@ fn create() -> io::Result<()> {
     Ok(mount(None::<&str>, "/", None::<&str>, private, None::<&str>)?)
 }
 
-/// Makes the capabilities that a run needs ambient, so that they survive `execve`.
+/// Makes the capabilities ambient, so that they survive `execve`. An overlay works with those of
+/// the thread that has mounted it.
 fn keep_capabilities() -> io::Result<()> {
-    let needed = [
-        CapabilitySet::SYS_ADMIN,
-        CapabilitySet::SYS_CHROOT,
-        CapabilitySet::NET_ADMIN,
-        CapabilitySet::NET_BIND_SERVICE,
-    ];
-
     // Only an inheritable capability can become ambient.
     let mut sets = capabilities(None)?;
-    sets.inheritable = needed.into_iter().collect();
+    sets.inheritable = sets.permitted;
     set_capabilities(None, sets)?;
 
-    for capability in needed {
+    for capability in sets.permitted.iter_names().map(|(_, capability)| capability) {
         configure_capability_in_ambient_set(capability, true)?;
     }
     Ok(())

@@ -33,7 +33,7 @@ pub(crate) struct Processes {
     #[cfg(target_os = "linux")]
     router: Option<Router>,
     #[cfg(target_os = "linux")]
-    isolation: Option<Isolation>,
+    isolation: BTreeMap<Endpoint, Isolation>,
     #[cfg(target_os = "linux")]
     disks: Vec<small_disk::SmallDisk>,
     layout: Arc<Layout>,
@@ -48,7 +48,7 @@ impl Processes {
             #[cfg(target_os = "linux")]
             router: None,
             #[cfg(target_os = "linux")]
-            isolation: None,
+            isolation: BTreeMap::new(),
             #[cfg(target_os = "linux")]
             disks: Vec::new(),
             layout,
@@ -71,9 +71,17 @@ impl Processes {
 
         // This writes the files of the hosts. A disk that is mounted later would hide some.
         let mut processes = Self::on_loopback(layout)?;
-        processes.router = Some(router);
         processes.disks = disks;
-        processes.isolation = Some(Isolation::create(&processes.layout).map_err(Error::Isolation)?);
+
+        for host in processes.layout.hosts().chain([Endpoint::Clients]) {
+            let isolation = Isolation::create(&processes.layout, host).map_err(Error::Isolation)?;
+            processes.isolation.insert(host, isolation);
+
+            // Programs have no privileges, but may want port 80. A container forbids the setting.
+            let allow = || std::fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
+            let _ = router.at(processes.layout.ip(host), allow);
+        }
+        processes.router = Some(router);
         Ok(processes)
     }
 
@@ -84,15 +92,14 @@ impl Processes {
 
     /// Starts a command in the namespaces of a host.
     fn launch(&self, host: Endpoint, launch: Launch) -> io::Result<NativeProcess> {
-        let start = || NativeProcess::start(&self.layout, host, launch);
+        let layout = &*self.layout;
         #[cfg(target_os = "linux")]
-        if let Some(router) = &self.router
-            && let Some(isolation) = &self.isolation
-        {
+        if let Some(router) = &self.router {
+            let confine = |command: &mut _| self.isolation[&host].confine(layout, command);
             return router
-                .at(self.layout.ip(host), || isolation.enter(host).and_then(|()| start()))?;
+                .at(layout.ip(host), || NativeProcess::start(layout, host, launch, confine))?;
         }
-        start()
+        NativeProcess::start(layout, host, launch, |_| Ok(()))
     }
 
     /// Id of the first process of a host.
@@ -133,6 +140,12 @@ impl Hosts for Processes {
             return Ok(());
         }
 
+        // What `setup` has written is no data.
+        #[cfg(target_os = "linux")]
+        if let Some(isolation) = self.isolation.get(&host) {
+            isolation.given_files();
+        }
+
         let started =
             Launch::start_servers(&self.layout, host, |launch| self.launch(host, launch))?;
         self.running.lock().insert(host, started);
@@ -147,6 +160,21 @@ impl Hosts for Processes {
         // Dropping the servers waits for their groups, but not for these.
         wait_for_killed(|| strays.iter().any(|stray| strays::runs(*stray)));
         Ok(())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn reboot(&self, host: Endpoint) -> Result<(), Error> {
+        self.isolation.get(&host).map_or(Ok(()), Isolation::reboot).map_err(Error::Isolation)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn root_of(&self, host: Endpoint) -> Option<std::path::PathBuf> {
+        self.isolation.get(&host).map(Isolation::root)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn changed_outside(&self, host: Endpoint) -> Vec<std::path::PathBuf> {
+        self.isolation.get(&host).map(Isolation::changed_files).unwrap_or_default()
     }
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {

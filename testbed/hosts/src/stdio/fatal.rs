@@ -152,6 +152,7 @@ impl Fatal {
                 tracer::Error::TooMany(..) => "a node has too many threads",
                 tracer::Error::Detour(_) => "a node opens a forbidden file",
                 tracer::Error::System { .. }
+                | tracer::Error::Root(_)
                 | tracer::Error::ForeignProc
                 | tracer::Error::FewFiles(_)
                 | tracer::Error::Unsupported(_)

@@ -1,6 +1,7 @@
 //! Hosts whose links are those of the router. All else is left to the hosts that servers have.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::task::Waker;
@@ -139,6 +140,14 @@ impl Hosts for RoutedHosts {
         // Its assertions are among its data, which a fault may replace next.
         assertions::renew(self.layout(), host, assertions::SUFFIX);
         Ok(())
+    }
+
+    fn reboot(&self, host: Endpoint) -> Result<(), Error> {
+        self.machines.reboot(host)
+    }
+
+    fn root_of(&self, host: Endpoint) -> Option<PathBuf> {
+        self.machines.root_of(host)
     }
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use checker::text::{printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::json;
+use testbed::run::redaction::masked;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
@@ -181,7 +182,7 @@ impl Router {
         let line = format!(
             "{:>10} {}\n",
             seconds(self.transcript.time(self.now)),
-            printable(&text.to_string())
+            printable(&masked(&text.to_string()))
         );
         let _ = std::io::stderr().write_all(line.as_bytes()); // A reader may have closed the pipe.
     }

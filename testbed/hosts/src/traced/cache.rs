@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use testbed::paths::Cache;
 use testbed::run::repeat::hash;
 use tracer::{Access, Footprint};
 
@@ -70,11 +71,7 @@ fn changed_at(file: &Metadata) -> i128 {
 impl<'a> Entry<'a> {
     /// The entry for a key. `None` if the user has no directory for caches.
     pub(super) fn open(key: &str, sandbox: &'a Path) -> Option<Self> {
-        let variable =
-            |name| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
-        let caches =
-            variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")))?;
-        let cache = caches.join("splitbrain/setup");
+        let cache = Cache::Setup.dir()?;
 
         let program = Input::of(Path::new("/proc/self/exe"), false).hash;
         let boot = fs::read("/proc/sys/kernel/random/boot_id").ok()?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddrV4;
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use testbed::seed::stream;
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
-use tracer::{Breakpoint, Config, Machine, Overlay, Symlink, Tracer, UPTIME};
+use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
@@ -99,12 +100,6 @@ fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     NodeDirs { root, data, exempt }
 }
 
-/// Keeps what a command writes in its working directory from reaching other runs.
-fn overlay_of(layout: &Layout) -> Option<Overlay> {
-    let hidden = layout.scenario().command()?.hidden.iter().flat_map(std::path::absolute).collect();
-    Some(Overlay { directory: std::env::current_dir().ok()?, hidden })
-}
-
 impl Machines {
     /// Creates machines on which nothing runs yet. Their time begins now. `recording` says what
     /// the tracer records.
@@ -115,10 +110,14 @@ impl Machines {
         recording: Config,
         progress: &Arc<Progress>,
     ) -> Result<Arc<Self>, Failure> {
-        let mut config = view.config(layout, recording);
-        config.is_interrupted = Some(interrupt::is_requested);
-        config.network =
-            view.is_connected.then(|| Network::new(stream(seed, "network", 0).random()));
+        let mut config = Config {
+            directory: layout.sandbox().dir().to_owned(),
+            date: layout.plan().date().since_epoch(),
+            is_hermetic: layout.scenario().topology().is_hermetic(),
+            is_interrupted: Some(interrupt::is_requested),
+            network: view.is_connected.then(|| Network::new(stream(seed, "network", 0).random())),
+            ..recording
+        };
 
         let machines = layout.hosts().chain([Endpoint::Clients]);
         let points = Points::new(seed, machines.map(|host| (layout.ip(host), host)).collect());
@@ -126,23 +125,11 @@ impl Machines {
             Disks::new(layout.scenario(), seed, points.clone(), |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
-            let mut machine = Machine::new(host.to_string(), layout.ip(host));
+            let mut machine = Machine::new(host.to_string(), layout.ip(host), view.root.clone());
             machine.cpus = cpus_of(layout, seed, host, config.machines.len());
             machine.known_hosts = view.is_connected.then(|| layout.known_hosts(host));
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
-
-            if host == Endpoint::Clients {
-                machine.overlay = overlay_of(layout);
-                machine.symlink = layout.scenario().templates().map(|templates| Symlink {
-                    path: templates.seen_at.clone(),
-                    target: templates.dir.clone(),
-                });
-            }
-
-            // Clients and actions may use the directory of any node.
-            let owners = [host].into_iter().chain(view.is_connected.then_some(Endpoint::Clients));
-            machine.directories = (host != Endpoint::Clients)
-                .then(|| owners.map(|owner| owner.to_string().into()).collect());
+            machine.directories = layout.dirs_seen_by(host);
 
             let mut peers = layout.hosts().filter(|peer| peer.service() == host.service());
             let earlier_peers = peers.position(|peer| peer == host).unwrap_or(0) as u32;
@@ -154,8 +141,10 @@ impl Machines {
             config.machines.push(machine);
         }
 
-        let tracer = Tracer::start(config)
-            .map_err(|error| Failure::NeedsRealTime { what: format!("the nodes {error}") })?;
+        let tracer = Tracer::start(config).map_err(|error| match error {
+            tracer::Error::Root(error) => Error::Isolation(error).into(),
+            _ => Failure::NeedsRealTime { what: format!("the nodes {error}") },
+        })?;
         Ok(Arc::new(Self {
             hosts,
             driver: SharedDriver::new(Driver::new(tracer, progress.clone())),
@@ -276,10 +265,20 @@ impl Hosts for Machines {
 
         // The machine boots again, so that only its disk keeps anything. The page cache stays.
         if self.layout.scenario().topology().is_hermetic() {
-            let machine = self.host(host).machine;
-            self.driver.get().change().power_off(machine);
+            self.reboot(host)?;
         }
         Ok(())
+    }
+
+    fn reboot(&self, host: Endpoint) -> Result<(), Error> {
+        let machine = self.host(host).machine;
+        self.driver.get().change().power_off(machine);
+        Ok(())
+    }
+
+    fn root_of(&self, host: Endpoint) -> Option<PathBuf> {
+        let machine = self.host(host).machine;
+        self.driver.get().tracer.root_of(machine)
     }
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {

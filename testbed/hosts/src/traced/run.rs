@@ -19,14 +19,15 @@ use tracer::Config;
 use super::fork::Forking;
 use super::machines::Machines;
 use super::stacks::Dumps;
-use super::view::{View, seen_sandbox};
-use super::{Virtual, setup};
+use super::view::View;
+use super::{Virtual, platform, setup};
 use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, NoVirtualTime, unusable};
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
-use crate::host::layout::{Layout, OWN_SUBNET};
+use crate::host::layout::Layout;
+use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::host::sandbox::Sandbox;
 
@@ -41,11 +42,14 @@ pub(super) fn run<C: Phases>(
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<RunResult, Failure> {
-    let layout = lay_out(plan)?;
+    let named = Named::by(&plan.scenario);
+    let layout = Layout::isolated(plan.clone(), Sandbox::private()?, &named)?;
+    layout.write_all_files()?;
+    let view = View::of(&layout, &named.variables);
 
     // The paused clock jumps to the next timer whenever all tasks wait.
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    let run = run_cluster(backend, Arc::new(layout), progress, new_cluster);
+    let run = run_cluster(backend, Arc::new(layout), view, progress, new_cluster);
     let (mut result, dumps) = runtime.expect("timers need no resources").block_on(run)?;
 
     if let Some((dumps, request)) = dumps.zip(backend.stacks.as_ref()) {
@@ -55,22 +59,13 @@ pub(super) fn run<C: Phases>(
     Ok(result)
 }
 
-/// Creates the directories and the files of all hosts.
-fn lay_out(plan: &Plan) -> Result<Layout, Error> {
-    let sandbox = Sandbox::private()?;
-    let seen_at = seen_sandbox(sandbox.dir());
-    let layout = Layout::mounted(plan.clone(), sandbox, seen_at, OWN_SUBNET)?;
-    layout.write_all_files()?;
-    Ok(layout)
-}
-
 async fn run_cluster<C: Phases>(
     backend: &Virtual,
     layout: Arc<Layout>,
+    view: View,
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<(RunResult, Option<Dumps>), Failure> {
-    let view = View::of(&layout)?;
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
     let done = setup::ahead(&layout, &view, progress).await?;
 
@@ -106,8 +101,12 @@ async fn run_cluster<C: Phases>(
     };
     let mut result = machines.driver.drive(phases).await.unwrap_or_else(RunResult::failed);
 
-    let mut inputs =
-        Inputs { command: view.command_line, environment: view.environment, ..Inputs::default() };
+    let mut inputs = Inputs {
+        command: view.command_line,
+        environment: view.environment,
+        platform: platform::FACTS.clone(),
+        ..Inputs::default()
+    };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
     for part in layout.scenario().topology().parts() {
         inputs.files.extend(part.schema());
@@ -164,7 +163,7 @@ async fn ask_leaders(cluster: &impl Phases, after: Option<Duration>) {
 /// Adds to a result what the tracer has recorded.
 fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, result: &mut RunResult) {
     let mut driver = machines.driver.get();
-    inputs.files.extend(driver.tracer.opened().iter().cloned());
+    inputs.files.extend(driver.tracer.opened());
 
     result.inputs = Some(inputs);
     result.digest = Some(driver.tracer.digest());

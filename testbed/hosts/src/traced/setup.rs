@@ -122,11 +122,9 @@ async fn set_up(
         return Ok(None);
     }
 
-    let done = SetupResult { has_nodes, took: driver.now, opened: driver.tracer.opened().clone() };
+    let done = SetupResult { has_nodes, took: driver.now, opened: driver.tracer.opened() };
 
-    // The cache restores only the sandbox, and would miss a change outside of it.
-    let is_cached = footprint.changed.is_empty() && driver.tracer.calls() >= CACHED_CALLS_MIN;
-    if is_cached && let Some(entry) = entry {
+    if let Some(entry) = entry.filter(|_| driver.tracer.calls() >= CACHED_CALLS_MIN) {
         let _ = entry.store(&footprint, &done); // Without a cache, runs are only slower.
     }
     Ok(Some(done))
@@ -151,14 +149,19 @@ fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
         let scope = layout.scope(host);
         texts.push((
             host.to_string(),
-            scope.dir(),
-            scope.user(),
+            layout.seen_path(scope.dir()),
             layout.known_hosts(host),
             of_host,
         ));
     }
     let cpus = layout.system().cpus.as_ref().map(|cpus| *cpus.get_ref());
-    Some(hash((view, texts, cpus, layout.system().start_timeout())))
+    Some(hash((
+        view.identity(),
+        layout.plan().date(),
+        texts,
+        cpus,
+        layout.system().start_timeout(),
+    )))
 }
 
 /// Removes what a setup has made in the directories of the hosts.

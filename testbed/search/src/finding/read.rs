@@ -1,7 +1,7 @@
 //! Finds findings, and refuses those that are not as they were written.
 
 use std::path::{Component, Path, PathBuf};
-use std::{env, fs, io};
+use std::{fs, io};
 
 use checker::text::printable;
 use serde_json::Value;
@@ -13,10 +13,16 @@ use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
-use super::{FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, checksum, is_unfinished};
+use super::flags::value_of;
+use super::{
+    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, checksum, is_unfinished, trust,
+};
 
 /// A directory with one of these files is a finding, or what is left of one.
 const OWN_FILES: [&str; 6] = [MANIFEST, ORIGINAL, SHRUNK, LASTING, PAGE, "history.jsonl"];
+
+/// Each file is read into memory.
+const FILE_BYTES_MAX: u64 = 2 << 30;
 
 /// The directory that an argument in place of a scenario stands for, if any: a directory itself, or
 /// the finding to which a file belongs.
@@ -44,7 +50,9 @@ pub fn dir_of(argument: &str) -> Option<PathBuf> {
 pub fn discover(dir: &Path) -> Vec<PathBuf> {
     if is_unfinished(dir) || has_own_file(dir) {
         // `cp -r` puts one finding into another if its target exists.
-        let nested = entries(dir).into_iter().filter(|path| path.join(MANIFEST).exists());
+        let nested = entries(dir)
+            .into_iter()
+            .filter(|path| !path.is_symlink() && path.join(MANIFEST).exists());
         return [dir.to_owned()]
             .into_iter()
             .chain(nested.flat_map(|path| discover(&path)))
@@ -104,13 +112,19 @@ impl SavedFinding {
     /// # Errors
     /// If the finding is incomplete, damaged, or of another format.
     pub fn open(dir: &Path) -> Result<Self, Error> {
-        let manifest = read_manifest(dir).map_err(|problem| problem.of(dir))?;
+        let manifest = read_manifest(dir).and_then(checked).map_err(|problem| problem.of(dir))?;
         for (name, expected) in &manifest.files {
             if hash(read_file(dir, name).map_err(|problem| problem.of(dir))?) != *expected {
                 return Err(damaged(name, CHANGED).of(dir));
             }
         }
         Ok(Self { dir: dir.to_owned(), manifest })
+    }
+
+    /// Whether this user has written it, or one with the same flags, in this working directory.
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        trust::is_own(&self.manifest)
     }
 
     /// Name of the scenario whose run is recorded.
@@ -132,7 +146,10 @@ impl SavedFinding {
     /// If the scenario does not fit the system as it is now.
     pub fn scenario(&self, sut: &SystemUnderTest, file: &str) -> Result<Scenario, Error> {
         let bytes = read_file(&self.dir, file).map_err(|problem| problem.of(&self.dir))?;
-        let text = self.with_values(&String::from_utf8_lossy(&bytes));
+
+        // The file of its workload may be in the home directory. No other variable is read.
+        let home = value_of("HOME").unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes).replace(&placeholder("HOME"), &home);
         let source = self.dir.join(file).display().to_string();
         let ScenarioFile { scenario, draws: Draws::Nothing } = sut.parse("", &source, &text)?
         else {
@@ -148,8 +165,10 @@ impl SavedFinding {
     /// Makes some of its flags ready for use: fills in the variables, and looks for the files.
     ///
     /// # Errors
-    /// If a variable is not set, or a file does not exist.
+    /// If a flag had a secret, a variable is not set, or a file does not exist.
     pub fn resolve(&self, mut flags: Subject) -> Result<Subject, Error> {
+        self.check_not_withheld(&flags)?;
+
         let programs = &self.manifest.versions.programs;
         let is_shipped = |name: &String| SHIPPED.iter().any(|(shipped, _)| shipped == name);
         let files: Vec<String> = (flags.system.iter().filter(|name| !is_shipped(name)))
@@ -163,7 +182,7 @@ impl SavedFinding {
             *value = self.with_values(value);
             let is_unset = |name: &&String| value.contains(&placeholder(name));
             if let Some(name) = self.manifest.variables.iter().find(is_unset) {
-                return Err(FindingError::Variable(name.clone()).of(&self.dir));
+                return Err(FindingError::Variable(printable(name).into_owned()).of(&self.dir));
             }
         }
 
@@ -171,17 +190,29 @@ impl SavedFinding {
         let own_copy = self.dir.join("system.toml").canonicalize().ok();
         for file in files {
             if !fs::canonicalize(&file).is_ok_and(|path| Some(path) != own_copy) {
-                return Err(FindingError::NoSubject(file).of(&self.dir));
+                return Err(FindingError::NoSubject(printable(&file).into_owned()).of(&self.dir));
             }
         }
         Ok(flags)
+    }
+
+    fn check_not_withheld(&self, flags: &Subject) -> Result<(), Error> {
+        let withheld = &self.manifest.withheld;
+        let lacking =
+            flags.only(|value| withheld.iter().any(|name| value.contains(&placeholder(name))));
+
+        // The variable of that name supplies a value of `--env`.
+        match (Subject { env: [].into(), ..lacking }).line(&[]) {
+            line if line.is_empty() => Ok(()),
+            line => Err(FindingError::Withheld(printable(&line).into_owned()).of(&self.dir)),
+        }
     }
 
     /// A text with the present values of the finding's variables, as far as these are set.
     fn with_values(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for name in &self.manifest.variables {
-            if let Ok(value) = env::var(name) {
+            if let Some(value) = value_of(name) {
                 text = text.replace(&placeholder(name), &value);
             }
         }
@@ -192,7 +223,7 @@ impl SavedFinding {
 const CHANGED: &str = "was changed or cut short";
 
 fn damaged(file: &str, how: &str) -> FindingError {
-    FindingError::Damaged { file: printable(file).into_owned(), how: how.to_owned() }
+    FindingError::Damaged { file: printable(file).into_owned(), how: printable(how).into_owned() }
 }
 
 fn read_manifest(dir: &Path) -> Result<Manifest, FindingError> {
@@ -202,6 +233,10 @@ fn read_manifest(dir: &Path) -> Result<Manifest, FindingError> {
     if dir.is_file() {
         return Err(FindingError::LoneScenario);
     }
+    if has_own_file(dir) {
+        check_plain_files(dir)?;
+    }
+
     let bytes = match read_file(dir, MANIFEST) {
         Err(FindingError::Missing(_)) if has_own_file(dir) => Err(FindingError::NoManifest),
         Err(FindingError::Missing(_)) => Err(FindingError::Absent),
@@ -218,6 +253,36 @@ fn read_manifest(dir: &Path) -> Result<Manifest, FindingError> {
         _ if fields["checksum"] != checksum(&fields) => Err(damaged(MANIFEST, CHANGED)),
         _ => serde_json::from_value(fields).map_err(invalid),
     }
+}
+
+/// Refuses a manifest that no version has written, although its checksum is right.
+fn checked(manifest: Manifest) -> Result<Manifest, FindingError> {
+    let Manifest { test, files, flags, .. } = &manifest;
+    let how =
+        if ![ORIGINAL, SHRUNK, LASTING].contains(&&*test.file) || !files.contains_key(&test.file) {
+            "names no scenario of it as its test"
+        } else if test.rate.failed > test.rate.runs {
+            "has more failures than runs"
+        } else if flags.line(&[]).contains('\0') {
+            "has a flag with a zero byte"
+        } else {
+            return Ok(manifest);
+        };
+    Err(damaged(MANIFEST, how))
+}
+
+/// Refuses links, which could lead to the receiver's files, and all that a read may not finish.
+fn check_plain_files(dir: &Path) -> Result<(), FindingError> {
+    for entry in walkdir::WalkDir::new(dir).min_depth(1).into_iter().flatten() {
+        let name = entry.path().strip_prefix(dir).unwrap_or(entry.path()).to_string_lossy();
+        if !entry.file_type().is_file() && !entry.file_type().is_dir() {
+            return Err(damaged(&name, "is no regular file"));
+        }
+        if entry.metadata().is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
+            return Err(damaged(&name, "is too large"));
+        }
+    }
+    Ok(())
 }
 
 fn read_file(dir: &Path, name: &str) -> Result<Vec<u8>, FindingError> {

@@ -1,15 +1,16 @@
 //! Writes a finding. Its directory appears only when it is complete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use checker::text::quoted;
 use serde_json::{Value, json};
 
+use super::flags::{self, Portable};
 use super::{
-    FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, Versions, checksum,
-    files_in, unfinished,
+    FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, SavedFinding, Test, Versions,
+    checksum, files_in, trust, unfinished,
 };
 use crate::rate::Rate;
 use crate::shrink::ShrinkResult;
@@ -19,11 +20,10 @@ use testbed::output::run_dir::{self, PAGE, Reproduction};
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::redaction::{Redaction, from_shell};
+use testbed::run::redaction::Redaction;
 use testbed::run::repeat::hash;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::stacks;
-use testbed::run::subject::Subject;
 use testbed::spec::scenario::Scenario;
 
 /// All that goes into a finding.
@@ -84,7 +84,7 @@ impl Draft<'_> {
                 let (scenario, report, _) = self.recorded();
                 run_dir::ask_for_leaders(self.backend, &staged, scenario, report.seed)?;
             }
-            redact(&staged, &redaction).map_err(unwritable)?;
+            redact(&staged, self.original).map_err(unwritable)?;
             run_dir::write_page_in(&staged, &shown, self.recorded().0)?;
             self.seal(&staged, &redaction).map_err(unwritable)?;
             replace(&staged, &dir).map_err(unwritable)
@@ -97,14 +97,13 @@ impl Draft<'_> {
     /// Lines that tell the user how often the finding in `dir` fails, and what to do with it.
     #[must_use]
     pub fn next_steps(&self, dir: &Path) -> Vec<String> {
-        // The page of a soak keeps these lines.
-        let redaction = Redaction::of(self.original);
-        let mut unrecorded = String::new();
-        for (name, value) in Subject::of(self.original).env {
-            let is_hidden = redaction.hides(&name, &value);
-            if is_hidden && std::env::var(&name).as_ref() != Ok(&value) {
-                unrecorded += &format!(" --env {}", from_shell(&name));
-            }
+        // Without a cache, nothing shows that the finding is the user's own.
+        let is_own = SavedFinding::open(dir).is_ok_and(|saved| saved.is_own());
+        let needs_trust = !is_own && !self.original.profile().is_built_in;
+        let trust = Vec::from_iter(needs_trust.then(|| "--trust".to_owned()));
+        let mut unrecorded = flags::unrecorded(self.original).line(&trust);
+        if !unrecorded.is_empty() {
+            unrecorded.insert(0, ' ');
         }
 
         let mut lines = Vec::new();
@@ -211,19 +210,12 @@ impl Draft<'_> {
             finding.what = shrunk.symptom.name();
             finding.why.clone_from(&shrunk.why);
         }
-        let mut flags = Subject::of(self.original);
-        for text in flags.values_mut().chain([&mut finding.what, &mut finding.why]) {
-            *text = redaction.text(text);
-        }
+        finding.what = redaction.text(&finding.what);
+        finding.why = Redaction::of_logs(self.original).text(&finding.why);
 
-        let mut variables = BTreeSet::new();
-        let scenarios = [ORIGINAL, SHRUNK, LASTING].map(|name| fs::read_to_string(dir.join(name)));
-        for text in scenarios.into_iter().flatten().chain([json!(flags).to_string()]) {
-            variables.extend(redaction.variables_in(&text).map(str::to_owned));
-        }
-
+        let Portable { flags, variables, withheld } = Portable::of(self.original);
         let (scenario, _, result) = self.recorded();
-        let mut manifest = serde_json::to_value(Manifest {
+        let manifest = Manifest {
             format: FORMAT,
             finding,
             flags,
@@ -231,9 +223,15 @@ impl Draft<'_> {
             doubt: self.doubt.as_deref().map(|doubt| redaction.text(doubt)),
             test: self.test(),
             variables,
+            withheld,
             versions: Versions::of(self.backend, scenario, result, redaction),
             files,
-        })?;
+        };
+        if !scenario.profile().is_built_in {
+            trust::remember(&manifest);
+        }
+
+        let mut manifest = serde_json::to_value(manifest)?;
         manifest["checksum"] = checksum(&manifest).into();
         fs::write(dir.join(MANIFEST), format!("{manifest:#}\n"))
     }
@@ -245,12 +243,15 @@ fn shown_path(dir: &Path) -> PathBuf {
     dir.strip_prefix(here).unwrap_or(dir.file_name().unwrap_or_default().as_ref()).to_owned()
 }
 
-fn redact(dir: &Path, redaction: &Redaction) -> io::Result<()> {
+/// Only what programs have printed loses the values of ordinary variables. The other files are run
+/// or compared again, in another environment.
+fn redact(dir: &Path, scenario: &Scenario) -> io::Result<()> {
+    let of_logs = Redaction::of_logs(scenario);
+    let of_others = Redaction::of(scenario);
     for name in files_in(dir)? {
-        let path = dir.join(name);
-        if let Some(text) = redaction.file(&path, &fs::read(&path)?) {
-            fs::write(path, text)?;
-        }
+        let is_log = name.starts_with("logs") || name == *"stderr.jsonl";
+        let redaction = if is_log { &of_logs } else { &of_others };
+        redaction.rewrite(&dir.join(name))?;
     }
     Ok(())
 }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use testbed::error::{Error, SoakDirError};
 use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
+use testbed::spec::scenario::ScenarioFile;
 
 use super::{Config, Tally};
 use crate::finding::{Finding, MANIFEST, is_unfinished};
@@ -87,12 +88,14 @@ pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
 
 /// The file of a config's tally. Soaks of other programs, scenarios or slices have their own.
 fn tally_file(config: &Config) -> PathBuf {
-    let scenarios: Vec<String> = config
-        .scenarios
-        .iter()
-        .chain(&config.crash_points)
-        .map(|scenario| scenario.to_toml())
-        .collect();
+    // A soak may be resumed on another day.
+    let without_date = |file: &ScenarioFile| {
+        let mut file = file.clone();
+        file.scenario.date = None;
+        file.to_toml()
+    };
+    let scenarios: Vec<String> =
+        config.scenarios.iter().chain(&config.crash_points).map(without_date).collect();
     let name = hash((scenarios, config.scenarios.len(), config.slice, &config.commit));
     config.out.join(format!("tally-{name}.json"))
 }

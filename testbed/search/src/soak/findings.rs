@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use checker::text::{counted, quoted};
+use checker::text::counted;
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use testbed::error::Error;
@@ -16,10 +16,9 @@ use testbed::output::run_dir::{self, command, replay_command};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::redaction::{Redaction, from_shell};
+use testbed::run::redaction::Redaction;
 use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
 use testbed::run::runner::run_plan;
-use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Origin, Scenario};
 use testbed::wording;
 use testbed::wording::Wording;
@@ -142,12 +141,7 @@ impl Triage<'_> {
 
         // The page of the soak keeps these lines.
         let redaction = Redaction::of(&self.trial.plan.scenario);
-        let mut again = self.again(&self.trial.plan.scenario, self.trial.plan.seed, &path);
-        for (name, value) in Subject::of(&self.trial.plan.scenario).env {
-            if redaction.hides(&name, &value) {
-                again = again.replace(&*quoted(&format!("{name}={value}")), &from_shell(&name));
-            }
-        }
+        let again = self.again(&self.trial.plan.scenario, self.trial.plan.seed, &path);
         Ok(vec![redaction.text(&finding.why), again])
     }
 

@@ -4,7 +4,7 @@
 use nix::libc;
 
 use super::file;
-use crate::abi::{Fd, Ptr};
+use crate::abi::Fd;
 use crate::call::{Call, Handled, Outcome};
 
 /// The commands of `fcntl` that need a stop.
@@ -58,7 +58,7 @@ pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
 pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, argument: u64) -> Handled {
     match command {
         libc::F_DUPFD | libc::F_DUPFD_CLOEXEC => dup(call, fd),
-        _ if COMMANDS.contains(&command) => file::lock_range(call, fd, command, Ptr::new(argument)),
+        _ if COMMANDS.contains(&command) => file::lock_range(call, fd, command, argument),
         _ => Ok(Outcome::Pass),
     }
 }

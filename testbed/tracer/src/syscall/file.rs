@@ -31,7 +31,7 @@ pub(super) use self::list::*;
 pub(super) use self::lock::*;
 pub(super) use self::name::*;
 pub(super) use self::open::*;
-pub(super) use self::outside::{fsetxattr, setxattr, shmget};
+pub(super) use self::outside::{fsetxattr, setxattr};
 pub(super) use self::status::*;
 pub(super) use self::sync::*;
 pub(super) use self::write::*;

@@ -67,6 +67,11 @@ pub(super) fn sysinfo(call: &mut Call, info: Ptr<SysInfo>) -> Handled {
     Ok(Outcome::Return(0))
 }
 
+/// The user is in no further group, whatever the real one is in.
+pub(super) fn getgroups(_call: &mut Call) -> Handled {
+    Ok(Outcome::Return(0))
+}
+
 pub(super) fn getcpu(call: &mut Call, cpu: Ptr<u32>, node: Ptr<u32>) -> Handled {
     call.write_unless_null(cpu, 0)?;
     call.write_unless_null(node, 0)?;
@@ -145,17 +150,6 @@ fn substitute(call: &mut Call, path: &Path) -> Option<String> {
             process::content(call, name, file)?
         }
         ["proc", ref file @ ..] if is_file(call, path) => of_machine(call, file)?,
-
-        // Without namespaces, `/sys` is the real one. The limits in it are constant.
-        ["sys", "fs", "cgroup", .., file] if is_file(call, path) => {
-            match file.rsplit('.').next()? {
-                "current" | "peak" | "usage" | "usage_in_bytes" | "max_usage_in_bytes" => {
-                    "0\n".to_owned()
-                }
-                "stat" | "events" | "pressure" | "procs" => String::new(),
-                _ => return None,
-            }
-        }
         _ => return None,
     })
 }

@@ -54,8 +54,9 @@ pub(super) fn rule(call: Sysno) -> Rule {
         | get_robust_list | arch_prctl | prctl | personality | pidfd_open | getpid | getppid
         | gettid | getpgid | getpgrp | getsid | setpgid | setsid | getrlimit | setrlimit
         | prlimit64 => Pass,
-        getuid | geteuid | getresuid | getgid | getegid | getresgid | getgroups | capget
-        | setuid | setreuid | setresuid | setfsuid | setgid | setregid | setresgid | setfsgid
+        getgroups => emulate(machine::getgroups),
+        getuid | geteuid | getresuid | getgid | getegid | getresgid | capget | setuid
+        | setreuid | setresuid | setfsuid | setgid | setregid | setresgid | setfsgid
         | setgroups | capset => Pass,
         getpriority
         | setpriority
@@ -89,10 +90,9 @@ pub(super) fn rule(call: Sysno) -> Rule {
                 HasAnyOf { argument: 3, bits: libc::MAP_SHARED },
             ],
         ),
-        shmget => emulate(file::shmget),
         brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
         | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
-        | pkey_free | pkey_mprotect | shmat | shmdt | shmctl | semget | semctl
+        | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | semget | semctl
         | process_vm_readv => Pass,
 
         // Descriptors.

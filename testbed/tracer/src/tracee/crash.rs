@@ -104,7 +104,7 @@ impl Tracee {
 
         let super::Process { pid, inner_id, .. } = self.processes[&number];
         let process = core_file::Process { pid, inner_id, signal, threads };
-        let machine = &cluster.machines[self.machine].name;
+        let machine = &cluster.machines[self.machine];
         Dump { marked, ..Dump::take(&process, machine, cluster.now, directory) }
     }
 }

@@ -5,9 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use splitbrain_tracer::{
-    CallEffect, Command, DiskConfig, DiskFailure, Hook, probe, seen_directory,
-};
+use splitbrain_tracer::{CallEffect, Command, DiskConfig, DiskFailure, Hook};
 
 use crate::files::Site;
 use crate::harness::{Execution, compile, native, start, traced};
@@ -25,12 +23,8 @@ fn tracked() -> Site {
     site
 }
 
-fn command_on(site: &Site, case: &str) -> Command {
-    command(&seen_directory(&site.config(), probe().unwrap()), case)
-}
-
 fn run(site: &Site, case: &str) -> Execution {
-    traced(site.config(), &command_on(site, case)).unwrap()
+    traced(site.config(), &command(root::RUN.as_ref(), case)).unwrap()
 }
 
 #[test]
@@ -121,7 +115,7 @@ impl Hook for EveryPoint {
 fn each_request_of_a_list_has_its_own_points() {
     let site = tracked();
     let hook = Arc::new(EveryPoint::default());
-    let command = Command { hook: Some(hook.clone()), ..command_on(&site, "list") };
+    let command = Command { hook: Some(hook.clone()), ..command(root::RUN.as_ref(), "list") };
     let mut tracer = start(site.config()).unwrap();
     let program = tracer.spawn(0, &command).unwrap();
 

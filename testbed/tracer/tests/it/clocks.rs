@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use splitbrain_tracer::Command;
 
-use crate::harness::{compile, one_machine, start};
+use crate::harness::{compile, in_crate, one_machine, start};
 
 /// The second at which the clock steps.
 const STEP_AT: i64 = 2;
@@ -13,7 +13,7 @@ const STEP_AT: i64 = 2;
 /// Runs a program with a step of this many seconds, and returns all that it prints.
 fn output_with_step(command: &Command, step: i64) -> String {
     let mut tracer = start(one_machine()).unwrap();
-    let program = tracer.spawn(0, command).unwrap();
+    let program = tracer.spawn(0, &in_crate(command)).unwrap();
 
     let mut step_at = Some(Duration::from_secs(STEP_AT as u64));
     let mut next = Some(Duration::ZERO);

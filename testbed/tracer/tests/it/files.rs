@@ -1,15 +1,12 @@
 //! Calls on files, and what a disk makes of them.
 
 use std::fs;
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use splitbrain_tracer::{
-    Command, Config, Disk, DiskConfig, DiskFailure, Machine, probe, seen_directory,
-};
+use splitbrain_tracer::{Command, Config, Disk, DiskConfig, DiskFailure};
 use tempfile::TempDir;
 
-use crate::harness::{Execution, native, one_machine, traced};
+use crate::harness::{Execution, machine, native, one_machine, traced};
 
 /// Helpers for the scripts of these tests.
 const PRELUDE: &str = "
@@ -62,8 +59,7 @@ impl Site {
 }
 
 fn run(config: Config, script: &str) -> Execution {
-    let seen = seen_directory(&config, probe().unwrap());
-    traced(config, &python(&format!("{PRELUDE}{script}"), &seen)).unwrap()
+    traced(config, &python(&format!("{PRELUDE}{script}"), root::RUN.as_ref())).unwrap()
 }
 
 #[test]
@@ -173,7 +169,7 @@ fn change_from_another_machine_is_durable_and_a_file_keeps_its_status() {
     assert_eq!(site.run("print(os.stat('log'))").stdout, status);
 
     let mut config = site.config();
-    config.machines.insert(0, Machine::new("operator", Ipv4Addr::new(10, 77, 0, 254)));
+    config.machines.insert(0, machine(254));
     run(config, "put('log', 'c')");
     assert_eq!(site.survivors(), "log=code ");
 }

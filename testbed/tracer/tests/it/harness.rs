@@ -4,7 +4,10 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use root::Root;
 use splitbrain_tracer::{Command, Config, Error, Machine, Tracer};
+
+const CRATE: &str = "/splitbrain/crate";
 
 /// What a program that has succeeded shows.
 #[derive(Debug, PartialEq)]
@@ -14,16 +17,31 @@ pub(crate) struct Execution {
     pub(crate) digest: u64,
 }
 
-/// One machine without a network.
+/// A machine that has this crate's files and its compiled programs, even if they are in `/tmp`.
+pub(crate) fn machine(id: u8) -> Machine {
+    let mut root = Root::of_host();
+    root.move_to(env!("CARGO_MANIFEST_DIR").as_ref(), CRATE.as_ref());
+    root.move_to(&target_dir(), "/splitbrain/target".as_ref());
+    Machine::new(format!("n{id}"), Ipv4Addr::new(10, 77, 0, id), root)
+}
+
+fn target_dir() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).canonicalize().unwrap()
+}
+
+/// One machine without a network, at the beginning of 2026.
 pub(crate) fn one_machine() -> Config {
     Config {
-        directory: env!("CARGO_TARGET_TMPDIR").into(),
-        name: "n1".into(),
-        // The repository may be in /tmp.
-        visible: vec![env!("CARGO_MANIFEST_DIR").into(), env!("CARGO_TARGET_TMPDIR").into()],
-        machines: vec![Machine::new("n1", Ipv4Addr::new(10, 77, 0, 1))],
+        directory: target_dir(),
+        date: Duration::from_secs(1_767_225_600),
+        machines: vec![machine(1)],
         ..Config::default()
     }
+}
+
+/// Lets a command run where it does natively.
+pub(crate) fn in_crate(command: &Command) -> Command {
+    Command { working_dir: Some(CRATE.into()), ..command.clone() }
 }
 
 /// Starts a tracer that the other tests cannot disturb.
@@ -37,7 +55,7 @@ pub(crate) fn start(config: Config) -> Result<Tracer, Error> {
 /// Runs a program on the first machine. Unless the tracer stops it, it must succeed.
 pub(crate) fn traced(config: Config, command: &Command) -> Result<Execution, Error> {
     let mut tracer = start(config)?;
-    let program = tracer.spawn(0, command)?;
+    let program = tracer.spawn(0, &in_crate(command))?;
 
     let mut time = Duration::ZERO;
     while let Some(next) = tracer.run(time).map_err(|stopped| stopped.error)?

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use splitbrain_tracer::{Command, Config, MOUNT_POINT, Machine, Tracer};
+use root::RUN;
+use splitbrain_tracer::{Command, Config, Tracer};
 use tempfile::TempDir;
 use world::Network;
 
-use crate::harness::{native, one_machine, start, traced};
+use crate::harness::{in_crate, machine, native, one_machine, start, traced};
 
 const CLAIM: &str = "exec python3 -BS tests/programs/claim.py";
 
@@ -28,13 +28,13 @@ impl Cluster {
         }
 
         let machines = [1, 2].map(|id| {
-            let mut machine = Machine::new(format!("n{id}"), Ipv4Addr::new(10, 77, 0, id));
-            machine.directories = Some(vec![machine.name.clone().into(), "shared".into()]);
+            let mut machine = machine(id);
+            machine.directories = vec![machine.name.clone().into(), "shared".into()];
             machine
         });
         let config = Config {
             directory: dir.path().into(),
-            name: "run".into(),
+
             machines: machines.into(),
             network,
             ..one_machine()
@@ -45,7 +45,7 @@ impl Cluster {
     /// What a script prints until it ends, or waits for ever.
     fn output(&mut self, machine: usize, script: &str) -> String {
         let command = Command { merges_output: true, ..Command::shell(script) };
-        let tracee = self.tracer.spawn(machine, &command).unwrap();
+        let tracee = self.tracer.spawn(machine, &in_crate(&command)).unwrap();
         while let Some(next) = self.tracer.run(self.now).unwrap() {
             self.now = next;
         }
@@ -56,8 +56,7 @@ impl Cluster {
 #[test]
 #[ignore = "needs virtual time"]
 fn names_and_locks_belong_to_one_machine_until_it_loses_power() {
-    let claim =
-        format!("{CLAIM} '{}/host' {MOUNT_POINT}/run/shared/ours", env!("CARGO_TARGET_TMPDIR"));
+    let claim = format!("{CLAIM} '{}/host' {RUN}/shared/ours", env!("CARGO_TARGET_TMPDIR"));
     let mut cluster = Cluster::start(Some(Network::new(1)));
 
     assert_eq!(cluster.output(0, &claim), "");
@@ -85,7 +84,7 @@ fn locks_on_a_file_of_the_real_machine_work_as_on_linux() {
 #[ignore = "needs virtual time"]
 fn machines_without_a_network_have_their_own_directories_and_process_ids() {
     let mut cluster = Cluster::start(None);
-    let list = format!("mkdir /tmp/my-server; ls {MOUNT_POINT}/run");
+    let list = format!("mkdir /tmp/my-server; ls {RUN}");
     assert_eq!(cluster.output(0, &list), "n1\nshared");
     assert_eq!(cluster.output(1, &list), "n2\nshared");
 

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use etherparse::{SlicedPacket, TransportSlice};
 use pcap_file::pcap::PcapReader;
-use splitbrain_tracer::{Command, Config, Error, Machine, TraceeId, Tracer};
+use splitbrain_tracer::{Command, Config, Error, TraceeId, Tracer};
 use world::Network;
 
-use crate::harness::{native, one_machine, start, traced};
+use crate::harness::{in_crate, machine, native, one_machine, start, traced};
 
 const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const SERVER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
 
 fn two_machines() -> Config {
-    let machines = vec![Machine::new("n1", CLIENT), Machine::new("n2", SERVER)];
+    let machines = vec![machine(1), machine(2)];
     Config { network: Some(Network::new(1)), machines, ..one_machine() }
 }
 
@@ -83,8 +83,8 @@ struct Pair {
 impl Pair {
     fn start(client: &str) -> Self {
         let mut tracer = start(two_machines()).unwrap();
-        let client = tracer.spawn(0, &python(&format!("machines.py {client}"))).unwrap();
-        let server = tracer.spawn(1, &python("machines.py echo_server")).unwrap();
+        let client = tracer.spawn(0, &in_crate(&python(&format!("machines.py {client}")))).unwrap();
+        let server = tracer.spawn(1, &in_crate(&python("machines.py echo_server"))).unwrap();
         Self { tracer, now: Duration::ZERO, client, server }
     }
 
@@ -162,7 +162,7 @@ fn nothing_outside_the_run_is_reached() {
     let path = dir.path().join("service");
     let _service = UnixListener::bind(&path).unwrap();
     let mut config = two_machines();
-    config.visible.push(dir.path().into());
+    config.machines[0].root.move_to(dir.path(), "/splitbrain/sockets".as_ref());
     let ran = traced(config, &python(&format!("machines.py outside_service {path:?}")));
     assert_eq!(ran.unwrap().stdout, "ECONNREFUSED\n");
 }

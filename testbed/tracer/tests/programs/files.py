@@ -111,7 +111,7 @@ def times():
     yield subprocess.check_output(["stat", "-c", "%Y %s %F", "timed"])  # It uses `statx`.
     os.utime(file)
     yield abs(os.fstat(file).st_mtime - time.time()) < 60
-    yield os.stat("/bin/sh").st_ino, os.stat("/bin/sh").st_mtime_ns
+    yield os.path.samefile("/bin/sh", os.path.realpath("/bin/sh")), os.stat("/bin/sh").st_mtime_ns
 
 
 @case

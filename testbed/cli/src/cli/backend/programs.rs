@@ -1,6 +1,7 @@
 //! The backends of real programs, and the flags that choose between virtual and real time.
 
-use hosts::error::SEE_DOCTOR;
+use std::sync::Once;
+
 use hosts::real::RealBackend;
 use hosts::stdio::{Log, Stdio};
 use hosts::traced::Virtual;
@@ -66,9 +67,22 @@ impl Backends for Programs {
         }
     }
 
-    #[cfg(target_os = "linux")]
     fn enter(&self, backend: &dyn Backend) -> Result<Option<std::process::ExitCode>, Error> {
-        if backend.name() == "local" { Ok(hosts::real::namespaces::enter()?) } else { Ok(None) }
+        #[cfg(target_os = "linux")]
+        if backend.name() == "local" {
+            return Ok(hosts::real::namespaces::enter()?);
+        }
+
+        if backend.is_real_time() {
+            static NOTE: Once = Once::new();
+            NOTE.call_once(|| {
+                eprintln!(
+                    "note: in real time, the backend {} protects nothing: programs can change your files",
+                    backend.name()
+                );
+            });
+        }
+        Ok(None)
     }
 }
 
@@ -104,6 +118,7 @@ pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Tim
     match of_backend {
         Some(Time::Virtual) if program.real_time => contradicts("--real-time"),
         Some(Time::Real) if program.disk_model.is_some() => contradicts("--disk-model"),
+        Some(Time::Real) if program.date.is_some() => contradicts("--date"),
         None if program.real_time => Ok(Some(Time::Real)),
         time => Ok(time),
     }
@@ -139,9 +154,7 @@ pub(in crate::cli) fn in_virtual_time(
                 .to_owned(),
         ));
     }
-    if let Some(limit) = Stdio::probe_virtual_time()? {
-        eprintln!("note: {limit}; {SEE_DOCTOR}");
-    }
+    Stdio::probe_virtual_time()?;
     Ok(Box::new(Stdio { is_virtual: true, until, call_log, ..stdio(&selection.program) }))
 }
 

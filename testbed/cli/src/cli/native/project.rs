@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hosts::error::SEE_DOCTOR;
 use hosts::stdio::Stdio;
 use serde_json::json;
 use testbed::error::Error;
@@ -13,6 +12,7 @@ use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
+use crate::cli::selection::saved_runs;
 use crate::cli::{print, runs_dir};
 use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage, Table};
 
@@ -103,9 +103,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let _ = std::fs::remove_file(&result); // An older score must not outlast an error.
 
     let manifest = Manifest::read(&stage)?;
-    if let Some(limit) = Stdio::probe_virtual_time()? {
-        eprintln!("note: {limit}; {SEE_DOCTOR}");
-    }
+    Stdio::probe_virtual_time()?;
     let first_seed = if flags.sandboxed {
         read_seed()?
     } else {
@@ -114,7 +112,11 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     };
 
     let system = manifest.system(flags.sandboxed)?;
-    let sut = SystemUnderTest { runs: Some(out.clone()), ..SystemUnderTest::new(system) };
+    let sut = SystemUnderTest {
+        runs: Some(out.clone()),
+        hidden: saved_runs(Some(&out)),
+        ..SystemUnderTest::new(system)
+    };
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
     let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, out: &out };
 

@@ -36,7 +36,8 @@ impl Record {
         let test = if let Some(saved) = finding {
             let program = scenario.sut.hooks.program().unwrap_or("splitbrain");
             let dir = quoted(&saved.dir.to_string_lossy());
-            format!("{program} run {dir} {}", overrides(flags).line(&[])).trim_end().to_owned()
+            let trust = Vec::from_iter(flags.program.trust.then(|| "--trust".to_owned()));
+            format!("{program} run {dir} {}", overrides(flags).line(&trust)).trim_end().to_owned()
         } else {
             let command = run_dir::command("run", scenario, seed);
             command.replacen(&format!("--seed {seed}"), "--seeds 1..100", 1)
@@ -96,6 +97,7 @@ fn overrides(flags: &Selection) -> Subject {
         upgrade: flags.upgrade.iter().cloned().collect(),
         env: flags.program.env.iter().cloned().collect(),
         scratch: flags.program.scratch.iter().map(ToString::to_string).collect(),
+        outputs: flags.program.outputs.clone(),
     }
 }
 

@@ -15,6 +15,7 @@ use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
+use testbed::run::redaction::masked;
 use testbed::run::stacks;
 use testbed::run::subject::Subject;
 
@@ -56,7 +57,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
                 let case = case::of_error(&dir, &error);
-                eprintln!("error: {}: {}", case.name, case.reason);
+                eprintln!("error: {}: {}", case.name, masked(&case.reason));
                 let row = Row::of_case(&case);
                 (case, row)
             }
@@ -180,8 +181,7 @@ impl FindingTest {
         }
 
         let mut case = case::of(&saved, &result);
-        // Variables are left out, since this goes into the logs of CI.
-        let tested = Subject { env: [].into(), ..Subject::of(&regression.scenario) }.line(&[]);
+        let tested = Subject::of(&regression.scenario).line(&[]);
         case.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
 
         let mut row = Row::of_case(&case);

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use testbed::run::redaction::environment;
+use testbed::secrets;
+
 /// Values by the names of their variables.
 pub(crate) type Environment = BTreeMap<String, String>;
 
@@ -16,9 +19,7 @@ pub(crate) struct Variables {
 impl Variables {
     /// The environment of this program, and below that the file `.env`.
     pub(super) fn of_project(dir: &Path) -> Self {
-        let values = std::env::vars_os()
-            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let mut variables = Self { values: values.collect(), ..Self::default() };
+        let mut variables = Self { values: environment().collect(), ..Self::default() };
         variables.read_file(&std::fs::read_to_string(dir.join(".env")).unwrap_or_default());
         variables
     }
@@ -41,6 +42,8 @@ impl Variables {
             assigned.insert(name.to_owned(), value);
             text = rest;
         }
+
+        secrets::note(self.values.clone().into_iter().chain(assigned.clone()), &[]);
         assigned
     }
 

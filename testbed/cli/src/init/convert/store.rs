@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use testbed::problem::listed;
+use testbed::run::redaction::masked;
 use testbed::spec::system::Template;
 
 use super::container::Container;
@@ -232,6 +233,12 @@ impl<'a> Config<'a> {
         // The shipped systems put it in quotes, for the shell or for SQL.
         if value.contains(['\'', '"', '`', '\\', '\n']) {
             self.section.mark(format!("the {name} has a quote or a backslash; choose another"));
+        }
+        if masked(value) != value {
+            let service = self.section.name.clone();
+            return self.section.mark(format!(
+                "the {name} is a secret; pass it with --set {service}.{name}=VALUE"
+            ));
         }
         self.section.set(&format!("parameters.{name}"), Template::escape(value));
     }

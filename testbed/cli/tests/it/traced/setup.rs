@@ -89,7 +89,7 @@ fn setup_that_depends_on_its_run_or_has_other_effects_is_not_cached() {
     for (setup, more, wanted) in [
         ("echo {seed}", "", ["1", "2"]),
         ("sleep 1; cat {shared}/seed", service, ["1", "2"]),
-        ("echo >> count; wc -l < count", "", ["1", "2"]),
+        ("echo >> count; wc -l < count", "", ["1", "1"]),
         ("echo here > /tmp/left", "", ["here", "here"]),
     ] {
         let site = site(setup, more);

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::{FILE, Fingerprint, Observation, difference, observations};
 use crate::cluster::messages::LogLine;
+use crate::date::Date;
 use crate::run::redaction::Redaction;
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
@@ -30,6 +31,13 @@ pub fn exists(dir: &Path) -> bool {
     dir.join(FILE).exists()
 }
 
+/// The date of the run in a directory, if it has one.
+#[must_use]
+pub fn date(dir: &Path) -> Option<Date> {
+    let scenario: toml::Table = fs::read_to_string(dir.join("scenario.toml")).ok()?.parse().ok()?;
+    scenario.get("date")?.as_str()?.parse().ok()
+}
+
 /// Compares a replay with the run that is recorded next to a scenario file. A replay that was
 /// stopped is compared up to that time.
 #[must_use]
@@ -42,10 +50,11 @@ pub fn compare(
     let dir = file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
     let redaction = Redaction::of(scenario);
     let end = replay.stopped_at.map_or(u64::MAX, nanoseconds);
+    let of_logs = Redaction::of_logs(scenario);
     let differ = |mut before: Vec<Observation>, mut now: Vec<Observation>| {
         before.retain(|observation| observation.time < end);
         now.retain(|observation| observation.time < end);
-        difference(&before, &now, &redaction)
+        difference(&before, &now, &of_logs)
     };
 
     // Of messages that the nodes record themselves, the directory has only a selection.
@@ -77,6 +86,15 @@ pub fn compare(
     // Servers may take another course long before a client notices.
     if let Some(how) = differ(logged(&lines(&dir.join("stderr.jsonl"))), logged(&replay.printed)) {
         text += &format!("Its log {how}\n");
+    }
+
+    // Most programs notice none of this, so it is named only now.
+    if let Some((recorded, inputs)) =
+        lines::<Fingerprint>(&dir.join(FILE)).pop().zip(replay.inputs.as_ref())
+    {
+        for change in recorded.other_platform(inputs) {
+            text += &format!("This machine differs in {change}\n");
+        }
     }
     Comparison { has_diverged: true, text }
 }

@@ -11,6 +11,7 @@ use toml::Spanned;
 use self::fault::FaultFields;
 use super::crash_state::CrashState;
 use super::origin::Origin;
+use crate::date::Date;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
@@ -25,6 +26,8 @@ pub(super) struct File {
     pub(super) name: Spanned<String>,
     /// Default seed. A file that reproduces one run has it.
     pub(super) seed: Option<u64>,
+    /// When a run in virtual time begins; default today for your own systems and commands.
+    pub(super) date: Option<Date>,
     /// Marks the file of a failure. A pass of its own seed alone is then inconclusive.
     pub(super) origin: Option<Origin>,
     /// Replaces `fault`: each seed draws its own faults, cluster and workload.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use checker::Event;
 
 use super::{Draws, Fault, Random, Scenario, ScheduledFault};
+use crate::date::Date;
 use crate::problem::{Located, Problem, listed};
 use crate::spec::system::{DiskModel, System};
 use crate::workload::{WorkloadError, WorkloadKind};
@@ -25,6 +26,15 @@ pub struct SystemUnderTest {
     pub rate_factor: Option<f64>,
     /// A disk model that [`SystemUnderTest::find`] puts in place of that of the scenario.
     pub disk_model: Option<DiskModel>,
+    /// A date that replaces the one of the scenario.
+    pub date: Option<Date>,
+    /// The date of a new run whose scenario states none. `None` is the fixed one.
+    pub today: Option<Date>,
+    /// The paths of `--output`. That of a directory ends with a slash.
+    pub outputs: Vec<String>,
+    /// The directories in which runs are saved. They change from run to run, so programs must not
+    /// see them.
+    pub hidden: Vec<PathBuf>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
     pub runs: Option<PathBuf>,
     /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
@@ -129,6 +139,10 @@ impl SystemUnderTest {
             workload: None,
             rate_factor: None,
             disk_model: None,
+            date: None,
+            today: None,
+            outputs: Vec::new(),
+            hidden: Vec::new(),
             runs: None,
             keep_data_in: None,
         }

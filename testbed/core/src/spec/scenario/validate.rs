@@ -15,6 +15,7 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::DeTable;
 
+pub use self::trust::is_harmless_setting;
 use super::file::{self, WrittenPeriodic};
 use super::origin::Origin;
 use super::{Cluster, Draws, Periodic, Random, Scenario, ScenarioFile, SystemUnderTest, Transport};
@@ -64,6 +65,8 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         source: source.to_owned(),
         title: written.name.into_inner(),
         seed: written.seed,
+        // A saved run without a date has had the fixed one.
+        date: sut.date.or(written.date).or(sut.today.filter(|_| written.seed.is_none())),
         origin: written.origin.or_else(|| Origin::of_comment(text)),
         disk_model: written.disk_model,
         crash_state: written.crash_state,

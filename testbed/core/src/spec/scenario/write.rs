@@ -40,6 +40,9 @@ fn head(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
     if let Some(seed) = scenario.seed {
         writeln!(text, "seed = {seed}")?;
     }
+    if let Some(date) = scenario.date {
+        writeln!(text, "date = \"{date}\"")?;
+    }
     if let Some(origin) = &scenario.origin {
         writeln!(text, "origin = {}", inline(origin))?;
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use testbed::interrupt;
 
+use crate::host::files::PROJECT;
 use crate::host::process::{ProcessGroup, tail};
 
 /// Time for one core. The symbols of a large program take many seconds to load.
@@ -54,5 +55,6 @@ pub(super) fn is_missing(error: &io::Error) -> bool {
 pub(super) fn frame(function: &str, source: &str) -> String {
     let here = std::env::current_dir().ok().filter(|here| here.parent().is_some());
     let relative = here.and_then(|here| Path::new(source).strip_prefix(here).ok());
+    let relative = relative.or(Path::new(source).strip_prefix(PROJECT).ok());
     format!("{function} at {}", relative.unwrap_or(Path::new(source)).display())
 }

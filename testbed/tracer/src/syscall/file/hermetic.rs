@@ -1,11 +1,9 @@
 //! The paths that the programs of a [hermetic](crate::Config::is_hermetic) machine may use.
 //!
-//! Read-only mounts protect the real machine's files. Three ways around them are closed here: its
-//! FIFOs, which need no writable mount; the files of `/proc` that describe other machines; and the
-//! links of `/proc`, through which the tracer cannot follow a change.
+//! Their root is read-only. Two ways around that are closed here: the files of `/proc` that
+//! describe other machines, and its links, through which the tracer cannot follow a change.
 
 use std::fs::File;
-use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Component, Path};
 
 use nix::errno::Errno;
@@ -98,10 +96,7 @@ pub(super) fn open(
 
 /// Whether other machines can influence what is read from a file that was reached by this path.
 fn is_shared(file: &File, path: &Path) -> bool {
-    if fstatfs(file).is_ok_and(|system| system.f_type == PROC_SUPER_MAGIC) {
-        return !is_plain_proc(path);
-    }
-    file.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) && is_read_only(file)
+    fstatfs(file).is_ok_and(|system| system.f_type == PROC_SUPER_MAGIC) && !is_plain_proc(path)
 }
 
 /// Whether a path names a harmless part of `/proc`, in a way that the substitutes recognize.

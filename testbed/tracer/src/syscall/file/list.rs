@@ -1,22 +1,21 @@
-//! The entries of the run's directories, with repeatable inode numbers and in a repeatable order.
+//! The entries of directories, with repeatable inode numbers and in a repeatable order.
 //!
 //! As on ext4, the order is that of a hash of the names, and the position in a directory is the
 //! hash of the last name. So a program may change a directory while it reads it.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::ffi::OsStrExt as _;
 
 use nix::errno::Errno;
-use nix::libc;
-use rustix::fs::{SeekFrom, seek, tell};
+use rustix::fs::{Dir, FileType, Mode, OFlags, SeekFrom, seek, tell};
 use siphasher::sip::SipHasher13;
 
 use super::target::Target;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
-use crate::files::seen_path;
-use crate::inodes::Origin;
+use crate::files::{number_of, seen_path};
+use crate::inodes::{FileId, Origin};
 use crate::sys;
 
 /// The position after the last entry. Every file system can seek this far.
@@ -59,25 +58,39 @@ fn position(name: &OsStr) -> u64 {
     }
 }
 
-/// The names after a position, in order.
-fn names_after(directory: &Target, start: u64) -> std::io::Result<Vec<OsString>> {
+/// An entry of a directory, as the kernel lists it.
+struct Listed {
+    name: OsString,
+    inode: u64,
+    kind: FileType,
+}
+
+/// The entries after a position, in order.
+fn entries_after(directory: &Target, start: u64) -> std::io::Result<Vec<Listed>> {
     if start >= END {
         return Ok(Vec::new());
     }
 
-    let entries = fs::read_dir(sys::path_of(&directory.file))?.flatten();
-    let mut names: Vec<OsString> = entries
-        .map(|entry| entry.file_name())
-        .chain([".".into(), "..".into()])
-        .filter(|name| position(name) > start)
-        .collect();
-    names.sort_by_cached_key(|name| position(name));
-    Ok(names)
+    // A descriptor of its own leaves the position of the program's alone.
+    let own = rustix::fs::open(sys::path_of(&directory.file), OFlags::CLOEXEC, Mode::empty())?;
+    let mut entries = Vec::new();
+    for entry in Dir::new(own)?.flatten() {
+        let name = OsStr::from_bytes(entry.file_name().to_bytes());
+        if position(name) > start {
+            entries.push(Listed {
+                name: name.to_owned(),
+                inode: entry.ino(),
+                kind: entry.file_type(),
+            });
+        }
+    }
+    entries.sort_by_cached_key(|entry| position(&entry.name));
+    Ok(entries)
 }
 
 fn list(call: &mut Call, fd: Fd, buffer: Ptr<u8>, count: usize, layout: Layout) -> Handled {
     let directory = Target::of(call, fd)?;
-    if directory.info.inode.origin != Origin::Run || !directory.metadata.is_dir() {
+    if directory.info.inode.origin == Origin::Kernel || !directory.metadata.is_dir() {
         return Ok(Outcome::Pass);
     }
     let real = sys::path_of(&directory.file);
@@ -85,20 +98,32 @@ fn list(call: &mut Call, fd: Fd, buffer: Ptr<u8>, count: usize, layout: Layout) 
 
     let mut bytes = Vec::new();
     let mut next = END;
-    for name in names_after(&directory, tell(&directory.file)?)? {
+    for Listed { name, inode, kind } in entries_after(&directory, tell(&directory.file)?)? {
         if bytes.len() + entry_length(&name) > count {
             next = position(&name) - 1;
             break;
         }
 
-        let metadata = fs::symlink_metadata(real.join(&name))?;
-        let path = || match seen.parent() {
+        let path = match seen.parent() {
             Some(parent) if name == ".." => parent.to_owned(),
+            _ if name == "." => seen.clone(),
             _ => seen.join(&name),
         };
-        let info = call.cluster.files.register(&metadata, path);
-        let inode = call.cluster.files.seen_id(info).inode;
-        bytes.extend(encode(&name, inode, metadata.mode(), layout));
+
+        // The host's directories are large, so their entries are not looked up.
+        let inode = if matches!(directory.info.inode.origin, Origin::Host { .. }) {
+            number_of(&path)
+        } else {
+            // A directory can be listed even if it may not be searched.
+            let listed = FileId { inode, ..directory.info.id };
+            let id =
+                fs::symlink_metadata(real.join(&name)).map_or(listed, |file| FileId::of(&file));
+
+            let files = &mut call.cluster.files;
+            let info = files.find(id, 1).unwrap_or_else(|| files.add_existing(id, &path));
+            files.seen_id(info).inode
+        };
+        bytes.extend(encode(&name, inode, kind, layout));
     }
 
     // The buffer is too small for a single entry.
@@ -116,7 +141,7 @@ fn entry_length(name: &OsStr) -> usize {
 }
 
 /// `struct linux_dirent` or `struct linux_dirent64`.
-fn encode(name: &OsStr, inode: u64, mode: u32, layout: Layout) -> Vec<u8> {
+fn encode(name: &OsStr, inode: u64, kind: FileType, layout: Layout) -> Vec<u8> {
     let length = entry_length(name);
     let mut entry = inode.to_ne_bytes().to_vec();
     entry.extend(position(name).to_ne_bytes());
@@ -130,6 +155,7 @@ fn encode(name: &OsStr, inode: u64, mode: u32, layout: Layout) -> Vec<u8> {
     entry.resize(length - 1, 0);
 
     // The `DT_*` types are the upper bits of the mode.
-    entry.insert(type_at, ((mode & libc::S_IFMT) >> 12) as u8);
+    let mode = if kind == FileType::Unknown { 0 } else { kind.as_raw_mode() };
+    entry.insert(type_at, (mode >> 12) as u8);
     entry
 }

@@ -12,7 +12,7 @@ use super::{hermetic, outside};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile};
-use crate::files::{Place, seen_path};
+use crate::files::{Place, origin_of_new, seen_path};
 use crate::inodes::{FileId, Origin, Times};
 
 /// Maximum bytes of a path on a hermetic machine. The tracer cannot open one beyond `PATH_MAX`.
@@ -110,7 +110,7 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     let metadata = file.metadata()?;
     let path = seen_path(file);
     let times = Times::all(file_time(call));
-    let info = call.cluster.files.add(FileId::of(&metadata), &path, Origin::Run, times);
+    let info = call.cluster.files.add(FileId::of(&metadata), &path, origin_of_new(&path), times);
 
     if metadata.nlink() == 0 {
         call.cluster.files.update(info, |inode| inode.is_unlinked = true);

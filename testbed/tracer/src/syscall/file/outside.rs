@@ -22,7 +22,7 @@ fn with_outside(call: &Call, machine: usize, work: impl FnOnce(&mut Outside)) {
 
 /// Whether a file is in a directory that the caller's machine keeps in memory, such as `/tmp`.
 pub(super) fn is_in_memory(call: &Call, file: &Metadata) -> bool {
-    call.cluster.machines[call.tracee.machine].private_device() == Some(file.dev())
+    call.cluster.machines[call.tracee.machine].temporary_device() == Some(file.dev())
 }
 
 /// Applies `record` to a path that the caller changes, unless a power loss can reach that change.
@@ -70,17 +70,6 @@ pub(super) fn note_read(call: &Call, file: &File) {
     if files.is_in_a_disk(&path) && files.place(&path).is_none() {
         with_outside(call, call.tracee.machine, |outside| outside.note_read(path));
     }
-}
-
-/// A power loss ends the segments of a machine with its IPC namespace. Without namespaces they
-/// stay, under the name that `/proc/PID/maps` gives them.
-pub(in crate::syscall) fn shmget(call: &mut Call, key: i32) -> Handled {
-    let own = call.tracee.machine;
-    if key != libc::IPC_PRIVATE && call.cluster.machines[own].private_device().is_none() {
-        let name = format!("/SYSV{key:08x}");
-        with_outside(call, own, |outside| outside.note_written(Path::new(&name)));
-    }
-    Ok(Outcome::Pass)
 }
 
 /// Also `lsetxattr`, since a symbolic link cannot have attributes of the user.

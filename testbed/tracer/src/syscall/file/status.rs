@@ -18,6 +18,9 @@ use crate::inodes::{FileId, Origin, Times};
 const PAGES: u64 = (256 << 30) / PAGE;
 const FREE: u64 = PAGES / 4 * 3;
 
+/// The user and the group of every file. The real ones depend on who has started the run.
+const OWNER: [u32; 2] = [root::USER_ID; 2];
+
 /// Bytes of the unit of `st_blocks`.
 const BLOCK: u64 = 512;
 
@@ -48,7 +51,8 @@ pub(crate) struct Stat {
     inode: u64,
     links: u64,
     mode: u32,
-    owner_and_special_device: [u32; 5],
+    owner: [u32; 2],
+    special_device: [u32; 3],
     size: u64,
     block_size: u64,
     blocks: u64,
@@ -118,7 +122,7 @@ impl Status {
         // link means that they are not counted, as on Btrfs.
         if self.mode & libc::S_IFMT == libc::S_IFDIR {
             self.size = if info.inode.origin == Origin::Kernel { 0 } else { PAGE };
-            if info.inode.origin != Origin::Run {
+            if matches!(info.inode.origin, Origin::Host { .. } | Origin::Kernel) {
                 self.links = 1;
             }
         }
@@ -162,6 +166,7 @@ pub(in crate::syscall) fn newfstatat(
         device: status.id.device,
         inode: status.id.inode,
         links: status.links,
+        owner: OWNER,
         size: status.size,
         block_size: PAGE,
         blocks: status.blocks(),
@@ -196,6 +201,7 @@ pub(in crate::syscall) fn statx(
         device_minor: minor(status.id.device),
         inode: status.id.inode,
         links: status.links as u32,
+        owner: OWNER,
         size: status.size,
         block_size: PAGE as u32,
         blocks: status.blocks(),
@@ -222,12 +228,21 @@ pub(in crate::syscall) fn fstatfs(call: &mut Call, fd: Fd, buffer: Ptr<StatFs>) 
 fn report_space(call: &mut Call, file: &Reference, buffer: Ptr<StatFs>) -> Handled {
     call.perform()?;
 
-    let is_full = file
-        .target(call)
+    let real = call.read(buffer)?;
+    let target = file.target(call);
+
+    // Databases choose their way of writing by the type of the file system.
+    let kind = match target.as_ref().map(|target| target.info.inode.origin) {
+        Some(Origin::Host { .. } | Origin::Run) => libc::EXT4_SUPER_MAGIC as u64,
+        _ => real.kind,
+    };
+
+    let is_full = target
         .and_then(|target| target.on_disk(call, |cache, _| cache.is_armed(DiskFailure::Full)));
     let free = if is_full == Some(true) { 0 } else { FREE };
 
     let seen = StatFs {
+        kind,
         block_size: PAGE,
         fragment_size: PAGE,
         blocks: PAGES,
@@ -236,7 +251,7 @@ fn report_space(call: &mut Call, file: &Reference, buffer: Ptr<StatFs>) -> Handl
         inodes: PAGES,
         free_inodes: FREE,
         id: 0,
-        ..call.read(buffer)?
+        ..real
     };
     call.write(buffer, seen)?;
     Ok(Outcome::Return(0))

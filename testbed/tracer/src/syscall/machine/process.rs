@@ -4,12 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
-use world::PRIVATE_DIRECTORIES;
+use root::TEMPORARY;
 
 use super::net;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::config::Machine;
+use crate::files::number_of;
 use crate::inodes::FileId;
 
 /// Pages that a process has mapped, and has in memory.
@@ -67,10 +68,11 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
 
     Some(match file {
         "net" => net::content(call, path.get(1)?, &real_path)?,
-        "mounts" => own_mounts(call, &fs::read_to_string(real_path).ok()?),
+        "mounts" => mounts(),
         // `init` is a copy of the tracer's process.
         "cmdline" if id == 1 => "init\0".to_owned(),
         "environ" | "maps" if id == 1 => String::new(),
+        "maps" => fs::read_to_string(real_path).ok()?.lines().map(fixed_mapping).collect(),
         "autogroup" | "cgroup" | "cpuset" | "mountinfo" | "mountstats" | "numa_maps" | "sched"
         | "smaps" | "smaps_rollup" => String::new(),
         "oom_score" => "0\n".to_owned(),
@@ -128,10 +130,8 @@ fn fixed_stat(real: &str) -> Option<String> {
 
 /// Whether the caller's `/proc` has the ids that programs see. A container may forbid a new one.
 fn has_own_ids(call: &Call) -> bool {
-    let has_namespaces = call.cluster.machines[call.tracee.machine].private_device().is_some();
-
     // In the `/proc` of a machine, the tracer has no entry.
-    !has_namespaces || fs::read_link(format!("/proc/{}/root/proc/self", call.pid)).is_err()
+    fs::read_link(format!("/proc/{}/root/proc/self", call.pid)).is_err()
 }
 
 /// Replaces the real ids in `/proc/PID/status`.
@@ -153,6 +153,7 @@ fn fixed_status(line: &str, machine: &Machine) -> String {
         _ if real.ends_with(" kB") => "0 kB",
         "State" => "S (sleeping)",
         "SigQ" => "0/0",
+        "Groups" => "",
         "FDSize" => "1024",
         "Cpus_allowed" => &format!("{:x}", machine.cpu_mask()),
         "Cpus_allowed_list" => &machine.cpu_list(),
@@ -162,21 +163,24 @@ fn fixed_status(line: &str, machine: &Machine) -> String {
     format!("{name}:\t{value}")
 }
 
-/// The lines of `/proc/PID/mounts` that programs need to find the file system of their files. Other
-/// mounts come and go, as those of containers do.
-fn own_mounts(call: &Call, real: &str) -> String {
-    let working_dir = fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
-    let run = &call.cluster.seen_directory;
+/// `/proc/PID/mounts`, in agreement with `stat`. The real mounts depend on those of the host.
+fn mounts() -> String {
+    let temporary = TEMPORARY.map(|dir| format!("tmpfs {dir} tmpfs rw 0 0\n")).concat();
+    format!("/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\nsysfs /sys sysfs ro 0 0\n{temporary}")
+}
 
-    let is_needed = |line: &&str| {
-        let point = line.split(' ').nth(1).unwrap_or_default();
-        point.rfind('/') == Some(0)
-            || PRIVATE_DIRECTORIES.contains(&point)
-            || Path::new(point).starts_with(run)
-            || run.starts_with(point)
-            || working_dir.starts_with(point)
-    };
-    real.split_inclusive('\n').filter(is_needed).collect()
+/// A line of `/proc/PID/maps` with the device and the inode that a file of the host shows.
+fn fixed_mapping(line: &str) -> String {
+    match Vec::from_iter(line.splitn(6, ' '))[..] {
+        [addresses, permissions, offset, _, inode, path] if inode != "0" => {
+            let path = path.trim_start();
+            format!(
+                "{addresses} {permissions} {offset} 08:01 {} {path}\n",
+                number_of(path.as_ref())
+            )
+        }
+        _ => format!("{line}\n"),
+    }
 }
 
 pub(in crate::syscall) fn readlink(

@@ -1,20 +1,18 @@
 //! The kernel's sockets. They must not wait in real time, nor reach a process outside the run.
 //!
 //! The caller itself makes each call, because the kernel resolves paths, passes descriptors and
-//! reports credentials in its name. The network namespace confines abstract addresses.
+//! reports credentials in its name. The network namespace confines abstract addresses, and the root
+//! of the machine all others.
 
-use std::fs;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 
 use nix::errno::Errno;
 use nix::libc;
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl, stat};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
 use super::address::Address;
 use crate::abi::Fd;
 use crate::call::{Call, Failure, unsupported};
-use crate::inodes::FileId;
 use crate::tracee::descriptor::Description;
 
 /// Where the C library looks for services of names and users. It works without them.
@@ -32,37 +30,16 @@ pub(super) fn perform_without_blocking(call: &mut Call, copy: &OwnedFd) -> Resul
 pub(super) fn bind(call: &mut Call, address: &Address) -> Result<(), Failure> {
     check_network(call, address)?;
     call.perform()?;
-
-    if let Address::Path(path) = address
-        && let Some(file) = identity(call, path)
-    {
-        let working_dir = fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
-        let is_shared = working_dir.join(path).starts_with(&call.cluster.seen_directory);
-        call.cluster.unix_sockets.insert(file, (!is_shared).then_some(call.tracee.machine));
-    }
     Ok(())
 }
 
-/// To a program, a socket that was not bound during the run is one whose server has ended.
+/// Checks the address of a `connect` or a send.
 pub(super) fn check_destination(call: &Call, address: &Address) -> Result<(), Failure> {
     let Address::Path(path) = address else { return check_network(call, address) };
     if OPTIONAL_SERVICES.iter().any(|service| path.starts_with(service)) {
         return Err(Errno::ENOENT.into());
     }
-    check_network(call, address)?;
-
-    // A socket among the user's files would connect machines in spite of a partition. A machine
-    // that sees the directories of all others may reach their sockets anyway.
-    let machine = call.tracee.machine;
-    let sees_all = call.cluster.machines[machine].directories.is_none();
-    let is_in_reach =
-        |owner: &Option<usize>| sees_all || owner.is_none_or(|owner| owner == machine);
-    if let Some(file) = identity(call, path)
-        && !call.cluster.unix_sockets.get(&file).is_some_and(is_in_reach)
-    {
-        return Err(Errno::ECONNREFUSED.into());
-    }
-    Ok(())
+    check_network(call, address)
 }
 
 fn check_network(call: &Call, address: &Address) -> Result<(), Failure> {
@@ -70,16 +47,6 @@ fn check_network(call: &Call, address: &Address) -> Result<(), Failure> {
         return unsupported("opens a socket");
     }
     Ok(())
-}
-
-/// The device and the inode of a path of the caller.
-fn identity(call: &Call, path: &Path) -> Option<FileId> {
-    let process = Path::new("/proc").join(call.pid.to_string());
-    let path = match path.strip_prefix("/") {
-        Ok(below_root) => process.join("root").join(below_root),
-        Err(_) => process.join("cwd").join(path),
-    };
-    stat(path).ok().map(|status| FileId::of_status(&status))
 }
 
 /// Follows descriptors that the caller has sent.

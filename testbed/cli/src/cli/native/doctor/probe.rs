@@ -112,9 +112,7 @@ fn attempt(feature: Feature) -> anyhow::Result<Diagnosis> {
         }
         Feature::VirtualNodes => {
             check_basics()?;
-            if let Some(limit) = Stdio::probe_virtual_time()? {
-                return Ok(Status::Limited.because(limit));
-            }
+            Stdio::probe_virtual_time()?;
             "run and replay the nodes of --bin in virtual time"
         }
         Feature::VirtualTime => {

@@ -14,8 +14,8 @@ use super::probe::{Feature, Status};
 /// The file that keeps settings across reboots. It sorts after those of the distribution.
 const SYSCTL_FILE: &str = "/etc/sysctl.d/99-splitbrain.conf";
 
-/// The oldest Linux that has all system calls of the tracer.
-const KERNEL_MIN: [u32; 2] = [5, 9];
+/// The oldest Linux that has all system calls of the tracer, and of the roots of machines.
+const KERNEL_MIN: [u32; 2] = [5, 12];
 
 /// One change to the machine.
 #[derive(Debug, Serialize)]
@@ -304,7 +304,7 @@ mod tests {
             (("proc/sys/kernel/yama/ptrace_scope", "2\n"), "-w kernel.yama.ptrace_scope=1"),
             (("proc/sys/kernel/yama/ptrace_scope", "3\n"), "sudo reboot"),
             (("proc/sys/kernel/yama/ptrace_scope", "1\n"), "No setting"),
-            (("proc/sys/kernel/osrelease", "5.4.0-42-generic\n"), "needs Linux 5.9"),
+            (("proc/sys/kernel/osrelease", "5.4.0-42-generic\n"), "needs Linux 5.12"),
             (("proc/sys/kernel/osrelease", "5.10.0-8-amd64\n"), "No setting"),
         ] {
             let found = remedies("x86_64", &[file, TUN], ALL);

@@ -44,6 +44,12 @@ pub(super) fn check_change(system: &System, name: &str, value: &Value) -> Result
     Err(Problem::contradiction(name, why))
 }
 
+/// Whether a stranger may choose this value of `--set` or `--upgrade`.
+#[must_use]
+pub fn is_harmless_setting(system: &System, name: &str, text: &str) -> bool {
+    system.parse_setting(name, text).is_ok_and(|value| is_harmless(system, name, &value))
+}
+
 /// Whether the value of a parameter is no free text, or one that the system file lists.
 fn is_harmless(system: &System, name: &str, value: &Value) -> bool {
     let Some(text) = value.as_str() else { return true };

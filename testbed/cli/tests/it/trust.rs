@@ -1,0 +1,137 @@
+//! A finding is safe to receive, and nothing that is written has a secret.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::program::{Ended, Site};
+
+const SECRET: &str = "made<up>secret-4711";
+
+const SYSTEM: &str = r#"
+nodes = 1
+parameters = { password = "", flags = "", nap = 600 }
+process = [{ run = "echo '{password}' $API_TOKEN {flags}; exec sleep {nap}" }]
+probe.ready = "true"
+"#;
+
+const SHRINK: &str = "splitbrain shrink no-faults --seed 1 --runs 2 --out bug";
+
+fn site() -> Site {
+    let site = Site::new();
+    site.write("system.toml", SYSTEM);
+    site
+}
+
+fn with_secret(site: &Site, script: &str) -> Ended {
+    site.shell(&format!("export API_TOKEN='{SECRET}' PATH=$PWD/bin:$PATH; {script}"))
+}
+
+/// Regression: a finding ran its sender's commands, and read any variable.
+#[test]
+#[ignore = "needs virtual time"]
+fn stranger_chooses_only_what_a_scenario_may() {
+    let site = site();
+    site.line(&format!("{SHRINK} -s system.toml --set nap=500 -- false")).assert(0, &[]);
+    site.line("replay bug").assert(1, &[]);
+
+    let manifest = fs::read_to_string(site.path("bug/finding.json")).unwrap();
+    for (flag, value, shown) in [
+        ("set", json!({ "flags": "$(reboot)" }), "flags=$(reboot)"),
+        ("set", json!({ "nap": "1; reboot" }), "nap=1; reboot"),
+        ("upgrade", json!({ "flags": "x" }), "--upgrade flags=x"),
+        ("env", json!({ "LD_PRELOAD": "bug/x.so" }), "LD_PRELOAD"),
+        ("workload", json!("bug/w.toml"), "--workload bug/w.toml"),
+        ("outputs", json!(["\u{1b}[2K.bashrc"]), "\\u{1b}[2K.bashrc"),
+    ] {
+        let mut forged: Value = serde_json::from_str(&manifest).unwrap();
+        forged["flags"][flag] = value;
+        site.write("bug/finding.json", &forged.to_string());
+
+        for command in ["run", "replay", "shrink"] {
+            site.line(&format!("{command} bug -s system.toml -- false"))
+                .assert(2, &[shown, "--trust"]);
+        }
+    }
+
+    // Without the cache, the user's own finding is that of a stranger.
+    site.write("bug/finding.json", &manifest);
+    fs::remove_dir_all(site.path(".cache")).unwrap();
+    site.line("replay bug").explains(2, &["--system system.toml", "-- false"]);
+    site.line("replay bug -s system.toml").explains(2, &["`-- false`"]);
+    site.line("replay bug -s system.toml -- false").assert(1, &[]);
+    site.line("replay bug --trust").assert(1, &[]);
+}
+
+/// Regression: `tests/integration` was saved as `tests/${GITHUB_JOB}`.
+#[test]
+#[ignore = "needs virtual time"]
+fn finding_runs_the_same_command_in_any_environment() {
+    let site = site();
+    site.write("integration.sh", "test \"$MODE $1\" != 'integration ${HOME}'");
+    let flags = "--env MODE=integration -- sh $PWD/integration.sh '${HOME}'";
+    site.shell(&format!("GITHUB_JOB=integration CACHE_KEY=integration bin/{SHRINK} {flags}"))
+        .assert(0, &[]);
+
+    site.shell("GITHUB_JOB=unit CACHE_KEY=unit MODE=unit bin/splitbrain run bug").assert(1, &[]);
+    site.shell("mkdir b; mv bug *.sh b; cd b; ../bin/splitbrain run bug --trust").assert(1, &[]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn no_output_has_a_secret_and_printed_commands_still_work() {
+    let site = site();
+    let flags = "-s system.toml --set \"password=$API_TOKEN\" --env \"URL=db://me:$API_TOKEN@x\" \
+                 -- sh -c 'env; echo $URL $0; false' \"$API_TOKEN\"";
+
+    for command in [
+        "splitbrain run no-faults --seed 1 --junit junit.xml",
+        "splitbrain soak no-faults --runs 1 --junit soak.xml",
+        SHRINK,
+        "splitbrain run bug",
+    ] {
+        let ended = with_secret(&site, &format!("{command} {flags}"));
+        let replay = format!("URL=db://me:$API_TOKEN@x; {}", ended.after("replay: "));
+        let replayed = with_secret(&site, &replay);
+        replayed.assert(1, &["${API_TOKEN}"]);
+
+        let json = with_secret(&site, &format!("{command} --json {flags}"));
+        for text in [ended.text, replayed.text, json.text] {
+            assert!(!text.contains("secret-4711"), "{text}");
+        }
+        site.shell("grep -rl secret-4711 --exclude-dir=bin .").assert(1, &[]);
+    }
+
+    // An equal value does not show that the flag came from this variable.
+    with_secret(&site, "splitbrain run bug").explains(2, &["password="]);
+}
+
+/// Regression: the prefixes of runtimes let tokens in.
+#[test]
+#[ignore = "needs virtual time"]
+fn programs_get_no_variable_that_nothing_names() {
+    let run = "NODE_AUTH_TOKEN=1 CARGO_REGISTRY_TOKEN=1 GOOGLE_TOKEN=1 \
+               bin/splitbrain run --seed 1 -- sh -c '! env | grep TOKEN'";
+    site().shell(run).assert(0, &[]);
+}
+
+/// Regression: `init` copied secrets, and its command deleted the real files.
+#[test]
+#[ignore = "needs virtual time"]
+fn converted_container_gets_its_secret_by_name_and_deletes_nothing() {
+    let site = Site::new();
+    site.write("Dockerfile", "FROM python:3\nWORKDIR /app\nCOPY . /app");
+    site.write(
+        "compose.yaml",
+        r#"services:
+          web:
+            build: .
+            command: sh -c 'rm -r /app/uploads && test $${#API_TOKEN} = 19 && exec sleep 600'
+            healthcheck: { test: [CMD, "true"] }
+            environment: [API_TOKEN]"#,
+    );
+
+    let script = "mkdir uploads && splitbrain init compose.yaml && ! grep 4711 system.toml && \
+                  splitbrain run no-faults -s system.toml --seed 1 -- sleep 1 && ls uploads";
+    with_secret(&site, script).assert(0, &[]);
+}
