@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+/// The file by which a directory of `--output` is known to have only outputs.
+pub const OUTPUT_MARK: &str = ".splitbrain-output";
+
 /// The way from the directory `base` to `path`. Both begin in the same directory, and have no `..`.
 #[must_use]
 pub fn relative(path: &Path, base: &Path) -> PathBuf {

@@ -9,9 +9,12 @@ use std::path::Path;
 use checker::text::quoted;
 use parking_lot::Mutex;
 
-/// A name with one of these parts, or with one of these whole words, is that of a secret.
+use crate::date::Date;
+use crate::schema::Format;
+
+/// A name with one of these parts, or with a word that ends like one of these, is a secret's.
 const PARTS: [&str; 6] = ["APIKEY", "CREDENTIAL", "PASSPHRASE", "PASSW", "SECRET", "TOKEN"];
-const WORDS: [&str; 9] = ["AUTH", "COOKIE", "DSN", "KEY", "LOGIN", "PASS", "PAT", "PWD", "WEBHOOK"];
+const WORDS: [&str; 8] = ["AUTH", "COOKIE", "DSN", "KEY", "LOGIN", "PASS", "PWD", "WEBHOOK"];
 
 /// A shorter value occurs by chance, as `1` and `true` do.
 pub(crate) const LENGTH_MIN: usize = 5;
@@ -19,8 +22,16 @@ pub(crate) const LENGTH_MIN: usize = 5;
 const WORD_LENGTH_MIN: usize = 8;
 
 /// Values that hide nothing, and that our own files are full of.
-const COMMON: [&str; 7] =
-    ["disabled", "localhost", "password", "postgres", "required", "splitbrain", "zookeeper"];
+const COMMON: [&str; 8] = [
+    "disabled",
+    "inconclusive",
+    "localhost",
+    "password",
+    "postgres",
+    "required",
+    "splitbrain",
+    "zookeeper",
+];
 
 /// Names and values, the longest value first, since it may contain another.
 static KNOWN: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
@@ -30,22 +41,40 @@ static KNOWN: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 pub fn is_secret(name: &str, value: &str) -> bool {
     let name = name.to_uppercase();
     let has_name = PARTS.iter().any(|part| name.contains(part))
-        || name.split(['_', '-', '.']).any(|word| WORDS.contains(&word));
-    (has_name && name != "PWD" && can_be_masked(value)) || password_in(value).is_some()
+        || name.split(['_', '-', '.']).any(|word| WORDS.iter().any(|end| word.ends_with(end)));
+    (has_name && !["PWD", "OLDPWD"].contains(&&*name) && can_be_masked(value))
+        || password_in(value).is_some()
 }
 
 fn can_be_masked(value: &str) -> bool {
-    let is_word = value.chars().all(char::is_lowercase) || value.chars().all(char::is_numeric);
+    let is_word = value.chars().all(char::is_alphabetic) || value.chars().all(char::is_numeric);
     value.len() >= if is_word { WORD_LENGTH_MIN } else { LENGTH_MIN }
-        && !COMMON.contains(&value)
+        && !is_ours(value)
         && !Path::new(value).exists()
 }
 
-/// The password in `scheme://user:password@host`.
-fn password_in(url: &str) -> Option<&str> {
-    let authority = url.split_once("://")?.1.split(['/', ' ']).next()?;
-    let (_, password) = authority.rsplit_once('@')?.0.split_once(':')?;
-    can_be_masked(password).then_some(password)
+/// Whether masking a value would damage our own files, which have it as a field or as a date.
+fn is_ours(value: &str) -> bool {
+    COMMON.contains(&value)
+        || [Format::Scenario, Format::System].iter().any(|format| format.schema().contains(value))
+        || value.parse::<Date>().is_ok()
+}
+
+/// The password in `scheme://user:password@host`, or in `scheme://host?password=password`.
+#[must_use]
+pub fn password_in(text: &str) -> Option<&str> {
+    let url = text.split_once("://")?.1.split([' ', '\n', '"', '\'']).next()?;
+
+    // In `host:80/@name`, the colon is that of a port.
+    let is_port =
+        |rest: &str| rest.split_once('/').is_some_and(|(port, _)| port.parse::<u16>().is_ok());
+    let login = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':'));
+    let of_login = login
+        .filter(|(user, rest)| !user.contains('/') && !is_port(rest))
+        .map(|(_, password)| password);
+
+    let of_query = url.split(['?', '&', ';']).find_map(|field| field.strip_prefix("password="));
+    of_query.or(of_login).filter(|password| can_be_masked(password))
 }
 
 /// Notes the secrets among some names and values. The name of one of the `files` is none.
@@ -63,8 +92,12 @@ pub fn note(settings: impl IntoIterator<Item = (String, String)>, files: &[&Path
     let mut known = KNOWN.lock();
     for (name, value) in found {
         if known.iter().all(|(_, other)| *other != value) && names().all(|name| *name != *value) {
-            // The name must be one that a shell can have.
-            known.push((name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_"), value));
+            // The name must be one that a shell can have, and stand for one value.
+            let mut name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+            while known.iter().any(|(taken, _)| *taken == name) {
+                name.push('_');
+            }
+            known.push((name, value));
         }
     }
     known.sort_by_key(|(_, value)| Reverse(value.len()));
@@ -98,6 +131,11 @@ mod tests {
             ("db.password", "hunter2", true),
             ("DATABASE_URL", "db://ada:hunter2@host/x", true),
             ("DATABASE_URL", "db://postgres:postgres@host/x", false),
+            ("JDBC", "jdbc:db://host/x?password=hunter2&ssl=true", true),
+            ("BROKER", "amqp://ada:hun/ter2@host", true),
+            ("accessKey", "hunter2", true),
+            ("SORT_KEY", "duration", false),
+            ("SESSION_COOKIE_SECURE", "False", false),
             ("GIT_AUTHOR_NAME", "Ada Lovelace", false),
             ("MAX_TOKENS", "100000", false),
             ("SSH_AUTH_SOCK", "/dev/null", false),

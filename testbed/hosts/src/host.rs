@@ -6,7 +6,7 @@
 //! | `clock.rs` | the order of all events of a run |
 //! | `confined.rs` | changes of files that cannot leave that directory |
 //! | `launch.rs` | a command that runs on a host, in real or virtual time |
-//! | `process.rs`, `strays.rs` | a process and its descendants |
+//! | `process.rs`, `strays.rs`, `log_pipe.rs` | a process, its descendants and its log |
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `files.rs`, `outputs.rs` | the root of a machine; the files that are copied out of it |
 //! | `named.rs`, `environment.rs` | the paths and the variables of the user that a system needs |
@@ -32,6 +32,7 @@ pub(crate) mod files;
 pub(crate) mod launch;
 pub mod layout;
 pub(crate) mod listener;
+mod log_pipe;
 pub(crate) mod named;
 pub(crate) mod outputs;
 pub(crate) mod pipes;
@@ -54,7 +55,7 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::LinkConditions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
@@ -158,13 +159,20 @@ pub(crate) trait Hosts: Send + Sync {
 
 impl dyn Hosts {
     /// Copies the files of `--output` out of all hosts. Those of the clients come last, and so win.
-    pub(crate) fn export_outputs(&self) -> Result<(), Failure> {
+    pub(crate) fn export_outputs(&self, result: &mut RunResult) {
         let layout = self.layout();
-        let mut roots =
-            layout.hosts().chain([Endpoint::Clients]).filter_map(|host| self.root_of(host));
-        roots.try_for_each(|path| {
-            outputs::export(&layout.scenario().sut.outputs, layout.root(), &path)
-        })
+        let machines = Vec::from_iter(
+            layout.hosts().chain([Endpoint::Clients]).filter_map(|host| self.root_of(host)),
+        );
+
+        for output in layout.scenario().sut.outputs.iter().filter(|_| !machines.is_empty()) {
+            let export = |machine: &PathBuf| outputs::export(output, layout.root(), machine);
+            match machines.iter().map(export).sum::<Result<usize, Error>>() {
+                Ok(0) => result.notes.push(format!("no program has written the output {output}")),
+                Ok(_) => {}
+                Err(error) => result.failures.push(Failure::Broken { what: error.to_string() }),
+            }
+        }
     }
 
     /// Whether the hosts are in virtual time. Then only the thread that has created them may call

@@ -12,7 +12,7 @@ use testbed::judge::{Judge, Judgement, Outcome, Sought};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Failure, Inputs, RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::{Scenario, ScheduledFault};
 use testbed::workload::Check;
@@ -51,6 +51,8 @@ pub struct TestResult {
     pub passes: u32,
     /// The numbers of those that could not, by the reason.
     pub uncounted: BTreeMap<String, usize>,
+    /// What the programs have read in the last recorded run that passed, in virtual time.
+    pub inputs: Option<Inputs>,
     /// The first run that has failed.
     pub failure: Option<Box<FailedRun>>,
 }
@@ -70,7 +72,7 @@ pub struct FailedRun {
 }
 
 enum SeedResult {
-    Passed,
+    Passed(Option<Inputs>),
     /// It has tested too little, for this reason.
     Uncounted(String),
     Failed(Box<FailedRun>),
@@ -96,8 +98,10 @@ impl Regression<'_> {
         for scenario in &self.recorded {
             let (judgement, result) = self.run_one(scenario, scenario.seed.unwrap_or(0))?;
             test.runs.push(judgement);
-            if let SeedResult::Failed(run) = result {
-                return Ok(TestResult { failure: Some(run), ..test });
+            match result {
+                SeedResult::Passed(inputs) => test.inputs = inputs,
+                SeedResult::Uncounted(_) => {}
+                SeedResult::Failed(run) => return Ok(TestResult { failure: Some(run), ..test }),
             }
         }
 
@@ -128,7 +132,7 @@ impl Regression<'_> {
             let (judgement, result) = result?;
             test.runs.push(judgement);
             match result {
-                SeedResult::Passed => test.passes += 1,
+                SeedResult::Passed(_) => test.passes += 1,
                 SeedResult::Uncounted(why) => *test.uncounted.entry(why).or_default() += 1,
                 SeedResult::Failed(run) => {
                     test.failure = Some(run);
@@ -156,7 +160,7 @@ impl Regression<'_> {
         let seed_result = match judgement.outcome {
             Outcome::Pass | Outcome::KnownFailure => self
                 .gap(scenario, &report, &result)
-                .map_or(SeedResult::Passed, SeedResult::Uncounted),
+                .map_or(SeedResult::Passed(result.inputs), SeedResult::Uncounted),
             Outcome::Inconclusive | Outcome::Error => {
                 check_set_up(scenario, &report)?;
                 SeedResult::Uncounted(first_cause().name())

@@ -3,7 +3,7 @@
 use clap::Args;
 use testbed::date::{Date, InvalidDate};
 use testbed::error::Error;
-use testbed::paths::real_path;
+use testbed::paths::{OUTPUT_MARK, real_path};
 use testbed::spec::system::{DiskModel, NodeCommand, Scratch, System};
 
 /// Flags for nodes that communicate over stdin and stdout.
@@ -71,6 +71,14 @@ pub(super) fn output(text: &str) -> Result<String, &'static str> {
     }
     if path.exists() && !path.is_file() && !path.is_dir() {
         return Err("an output is replaced after each run; name a regular file or a directory");
+    }
+
+    // The run would not see them, and a suite could pass for lack of its tests.
+    let has_files = path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    if has_files && !path.join(OUTPUT_MARK).exists() {
+        return Err(
+            "this directory has files that are no earlier outputs; empty it, or name another",
+        );
     }
     Ok(if path.is_dir() && !text.ends_with('/') { format!("{text}/") } else { text.to_owned() })
 }

@@ -22,6 +22,9 @@ use super::command::CommandFlags;
 use super::program::ProgramFlags;
 use super::{Host, names, runs_dir};
 
+/// The depth of `NAME/SYSTEM/SEED`. Below it, a saved run may have any file of a node.
+const LEVELS_ABOVE_A_RUN: usize = 3;
+
 /// The systems, where they run, and changes to them and their scenarios.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selection {
@@ -103,7 +106,24 @@ pub(super) fn saved_runs(out: Option<&Path>) -> Vec<PathBuf> {
     let is_ours = |dir: &PathBuf| {
         out.is_none_or(|out| out.starts_with(dir)) || dir.join("index.html").exists()
     };
-    Some(runs_dir()).filter(is_ours).into_iter().chain(out.map(Path::to_owned)).collect()
+    let named = out.filter(|out| !has_sources(out, LEVELS_ABOVE_A_RUN)).map(Path::to_owned);
+    Some(runs_dir()).filter(is_ours).into_iter().chain(named).collect()
+}
+
+/// Whether a directory has a kind of file that no command writes. If `--out tests` hid that, a
+/// suite could pass for lack of its tests.
+fn has_sources(dir: &Path, levels: usize) -> bool {
+    const OURS: [&str; 9] =
+        ["html", "json", "jsonl", "log", "pcap", "toml", "txt", "unfinished", "xml"];
+
+    let entries = dir.read_dir().into_iter().flatten().flatten();
+    let shown = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
+    shown.map(|entry| entry.path()).any(|path| {
+        if path.is_dir() {
+            return levels > 1 && has_sources(&path, levels - 1);
+        }
+        !OURS.iter().any(|ours| path.extension() == Some(ours.as_ref()))
+    })
 }
 
 /// A system, with the variants that the user selected.
@@ -215,7 +235,9 @@ impl Selection {
             Vec::from_iter(words.map(Path::new).filter(|path| path.exists()).chain([&*here]));
 
         let flags = self.program.env.iter().chain(&self.set).chain(&self.upgrade).cloned();
-        secrets::note(environment().chain(flags), &files);
+        let in_urls = self.command.arguments.iter().filter_map(|word| secrets::password_in(word));
+        let passwords = in_urls.map(|password| ("PASSWORD".to_owned(), password.to_owned()));
+        secrets::note(environment().chain(flags).chain(passwords), &files);
     }
 
     /// Whether a stranger may choose this value of a parameter of the selected systems.

@@ -93,6 +93,9 @@ def attempt(function, *arguments):
         return False
 
 
+# The test has left a descriptor of this directory open.
+attempt(append, "/proc/self/fd/8/lock")
+
 for target in targets:
     for number, way in enumerate(WAYS):
         attempt(way, f"{target}/{number}")

@@ -86,7 +86,8 @@ impl Canaries {
     }
 
     fn run(&self, shell: fn(&Site, &str) -> Ended, flags: &str) -> Ended {
-        let run = format!("$HOME/../bin/splitbrain run --seed 1 --output reports/ {flags}");
+        let run =
+            format!("$HOME/../bin/splitbrain run --seed 1 --output reports/ {flags} 8< canary");
         shell(&self.site, &format!("export HOME=$PWD/home; cd '{PROJECT}' && {run}"))
     }
 }
@@ -184,6 +185,8 @@ fn outputs_are_copied_out_and_nothing_else() {
          rm -rf html/*; mkdir html/a; echo new > html/a/page; ln -s /etc/hostname html/link",
     );
     site.shell("mkdir html; echo old | tee cover.xml > html/mine").assert(0, &[]);
+    site.line("run --output html -- true").explains(2, &[]);
+    site.shell("touch html/.splitbrain-output").assert(0, &[]);
 
     site.line("run --seeds 1..2 --output cover.xml --output html -- sh -e test.sh").assert(0, &[]);
     assert_eq!(site.shell("cat cover.xml html/a/page html/mine").text, "new\nnew\nold\n");
@@ -221,4 +224,28 @@ fn files_that_others_share_with_the_user_can_be_changed_privately() {
 
     site.line("run --seed 1 -- sh -e test.sh").assert(0, &[]);
     assert_eq!(site.shell("cat a/b/*").text, "old\n");
+}
+
+/// Regression: each of these commands failed, although it is correct.
+#[test]
+#[ignore = "needs virtual time"]
+fn root_behaves_like_an_ordinary_file_system() {
+    let site = Site::new();
+    site.shell("mkdir -p tests/unit; touch tests/unit/a.py").assert(0, &[]);
+    site.write(
+        "test.sh",
+        "df; python3 -Sc 'import os; os.rename(\"tests\", \"moved\")'
+         test -e moved/unit/a.py; test ! -e tests",
+    );
+
+    site.line("run --seed 1 --out tests -- sh -e test.sh").assert(0, &[]);
+    assert!(site.path("tests/unit/a.py").exists());
+}
+
+/// Regression: `> /dev/stderr` emptied the log, and `log_failures` then found nothing.
+#[test]
+fn program_cannot_empty_its_log_in_real_time() {
+    let site = Site::new();
+    site.write("test.sh", "echo evidence; echo more > /dev/stderr; false");
+    site.line("run --backend plain -- sh test.sh").assert(1, &["| evidence", "| more"]);
 }

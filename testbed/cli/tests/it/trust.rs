@@ -79,10 +79,20 @@ fn finding_runs_the_same_command_in_any_environment() {
 
 #[test]
 #[ignore = "needs virtual time"]
+fn pass_of_a_finding_names_the_variables_that_have_changed() {
+    let site = site();
+    site.write("test.sh", "test -z \"$PYTHONPATH\"");
+    site.shell(&format!("PYTHONPATH=lib bin/{SHRINK} -- sh test.sh")).assert(0, &[]);
+
+    site.shell("bin/splitbrain run bug").assert(0, &["recorded run: PYTHONPATH"]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
 fn no_output_has_a_secret_and_printed_commands_still_work() {
     let site = site();
     let flags = "-s system.toml --set \"password=$API_TOKEN\" --env \"URL=db://me:$API_TOKEN@x\" \
-                 -- sh -c 'env; echo $URL $0; false' \"$API_TOKEN\"";
+                 -- sh -c 'env; echo $URL $0; printf %4078s$0; false' \"$API_TOKEN\"";
 
     for command in [
         "splitbrain run no-faults --seed 1 --junit junit.xml",
@@ -99,7 +109,7 @@ fn no_output_has_a_secret_and_printed_commands_still_work() {
         for text in [ended.text, replayed.text, json.text] {
             assert!(!text.contains("secret-4711"), "{text}");
         }
-        site.shell("grep -rl secret-4711 --exclude-dir=bin .").assert(1, &[]);
+        site.shell("grep -rl secret-47 --exclude-dir=bin .").assert(1, &[]);
     }
 
     // An equal value does not show that the flag came from this variable.

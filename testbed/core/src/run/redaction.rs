@@ -139,6 +139,9 @@ impl Redaction {
     pub fn file(&self, path: &Path, bytes: &[u8]) -> Option<String> {
         let needed = self.needed_for(bytes)?;
         let text = String::from_utf8_lossy(bytes);
+        if path.extension().is_some_and(|end| end == "html") {
+            return Some(needed.page(&text));
+        }
         if !path.extension().is_some_and(|end| end == "json" || end == "jsonl") {
             return Some(needed.text(&text));
         }
@@ -152,6 +155,24 @@ impl Redaction {
             redacted += &if is_pretty { format!("{value:#}\n") } else { format!("{value}\n") };
         }
         Some(redacted)
+    }
+
+    /// A page without private values. Its code stays, since a value may be a word of JavaScript.
+    /// The data in its scripts comes from files that have been redacted.
+    fn page(&self, mut rest: &str) -> String {
+        let mut redacted = String::new();
+        while let Some((start, tag)) = ["script", "style"]
+            .iter()
+            .filter_map(|tag| Some((rest.find(&format!("<{tag}"))?, tag)))
+            .min()
+        {
+            let end =
+                rest[start..].find(&format!("</{tag}>")).map_or(rest.len(), |end| start + end);
+            redacted += &self.text(&rest[..start]);
+            redacted += &rest[start..end];
+            rest = &rest[end..];
+        }
+        redacted + &self.text(rest)
     }
 
     /// Removes the private values from all strings of a value.
@@ -317,6 +338,12 @@ mod tests {
         let redaction = Redaction::new(Vec::new(), &[("LOGIN".into(), "correct-horse".into())]);
         let kind = CallKind::of(Call::Log, "opens correct-horse.aof");
         assert_eq!(redaction.text(&kind.pattern), "opens.*.*.*aof");
+    }
+
+    #[test]
+    fn code_of_a_page_stays() {
+        let page = redaction().file("x.html".as_ref(), b"<script>12345678</script>12345678");
+        assert_eq!(page.unwrap(), "<script>12345678</script>${JOB}");
     }
 
     #[test]

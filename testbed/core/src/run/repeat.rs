@@ -66,13 +66,14 @@ pub fn hash_of_file(path: &Path) -> Option<String> {
     })
 }
 
+fn hints(inputs: &Inputs) -> BTreeMap<String, String> {
+    inputs.environment.iter().map(|(name, value)| (name.clone(), hint(value))).collect()
+}
+
 impl Fingerprint {
     /// Hashes the inputs of a run, with its files as they are now.
     pub(crate) fn of(inputs: &Inputs, redaction: &Redaction) -> Self {
-        let mut environment = BTreeMap::new();
-        for (name, value) in &inputs.environment {
-            environment.insert(name.clone(), hint(value));
-        }
+        let environment = hints(inputs);
 
         let mut files = BTreeMap::new();
         for path in inputs.files.iter().filter(|path| !suspects::is_of_kernel(path)) {
@@ -106,6 +107,15 @@ impl Fingerprint {
         changes
     }
 
+    fn changed_variables(&self, later: &BTreeMap<String, String>) -> Vec<String> {
+        let names: BTreeSet<_> = self.environment.keys().chain(later.keys()).collect();
+        names
+            .into_iter()
+            .filter(|name| self.environment.get(*name) != later.get(*name))
+            .cloned()
+            .collect()
+    }
+
     /// The inputs that differ from those of a later run.
     fn changes(&self, later: &Self) -> Vec<String> {
         let mut changes = Vec::new();
@@ -125,12 +135,8 @@ impl Fingerprint {
             }
         }
 
-        let names: BTreeSet<_> = self.environment.keys().chain(later.environment.keys()).collect();
-        for name in names {
-            if self.environment.get(name) != later.environment.get(name) {
-                changes.push(format!("the variable {name}"));
-            }
-        }
+        let variables = self.changed_variables(&later.environment);
+        changes.extend(variables.iter().map(|name| format!("the variable {name}")));
 
         // They may be the cause of a divergence, as `__pycache__` can be, or only its effect.
         let further = later.files.keys().filter(|path| !self.files.contains_key(*path));

@@ -180,7 +180,7 @@ impl ServerCluster {
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
         result.failures.extend(self.state().missed.failure(self.layout(), self.disks()));
-        result.failures.extend(self.hosts.export_outputs().err());
+        self.hosts.export_outputs(result);
         result.notes.extend(self.state().missed.hint_of_scratch(self.layout()));
         if let Some(disks) = self.disks() {
             result.notes.extend(super::reach::hint_of_misplaced_data(self.layout(), disks));

@@ -118,13 +118,14 @@ fn sort_out<'a>(
         }
 
         let mut patterns = layout.scope(host).variant.disk.scratch.iter();
-        let mut outputs = layout.scenario().sut.outputs.iter();
         let real = layout.real_path(file);
-        let is_scratch = outputs.any(|output| file.starts_with(layout.seen_path(output.as_ref())))
-            || patterns.any(|pattern| match pattern.is_absolute() {
-                true => pattern.covers(file) || pattern.covers(&real),
-                false => pattern.covers(&name),
-            });
+        let is_scratch = patterns.any(|pattern| {
+            if pattern.is_absolute() {
+                pattern.covers(file) || pattern.covers(&real)
+            } else {
+                pattern.covers(&name)
+            }
+        });
         let kind = if is_scratch { &mut names.scratch } else { &mut names.data };
         kind.insert(printable(&name.to_string_lossy()).into());
     }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 
 use super::excerpt::last_lines;
 use super::layout::Layout;
+use super::log_pipe::LogPipe;
 use super::pipes::NodePipes;
 use super::process::{ProcessGroup, ending, tail};
 use super::{assertions, strays};
@@ -175,6 +177,7 @@ pub(crate) struct NativeProcess {
     pub(crate) process: ProcessGroup,
     pub(crate) node_pipes: Option<NodePipes>,
     log: Log,
+    log_pipe: Arc<LogPipe>,
     pipes: Option<Pipes>,
 }
 
@@ -213,21 +216,21 @@ impl NativeProcess {
 
         // Through a descriptor of the host's /dev/null, root could change that file.
         let (no_input, _) = io::pipe()?;
-        command.stdin(no_input).stderr(log.try_clone()?);
+        let (log_pipe, to_log) = LogPipe::open(log.try_clone()?)?;
+        command.stdin(no_input).stderr(to_log.try_clone()?);
+
         let mut node_pipes = None;
         match purpose {
             Purpose::Node(_) => {
                 node_pipes = Some(NodePipes::create(&mut command)?);
                 command.env(strays::MARK, layout.dir(host))
             }
-            Purpose::Server { .. } => {
-                command.stdout(log.try_clone()?).env(strays::MARK, layout.dir(host))
-            }
+            Purpose::Server { .. } => command.stdout(to_log).env(strays::MARK, layout.dir(host)),
             Purpose::Setup { stdout } | Purpose::Probe { stdout } | Purpose::Helper { stdout } => {
                 command.stdout(stdout)
             }
             Purpose::Command { environment, dir, .. } => {
-                command.stdout(log.try_clone()?).envs(environment).current_dir(dir)
+                command.stdout(to_log).envs(environment).current_dir(dir)
             }
             Purpose::Client { .. } | Purpose::ProbeClient => {
                 command.stdin(Stdio::piped()).stdout(Stdio::piped())
@@ -236,7 +239,13 @@ impl NativeProcess {
 
         confine(&mut command)?;
         let log = Log::rest_of(&log)?;
-        Ok(Self { process: ProcessGroup::spawn(&mut command)?, node_pipes, log, pipes: None })
+        Ok(Self {
+            process: ProcessGroup::spawn(&mut command)?,
+            node_pipes,
+            log,
+            log_pipe,
+            pipes: None,
+        })
     }
 
     /// Registers its pipes, if it has any, with the runtime of the calling thread.
@@ -255,7 +264,8 @@ impl NativeProcess {
 #[async_trait]
 impl Process for NativeProcess {
     fn ended(&mut self) -> Option<ExitStatus> {
-        self.process.ended()
+        // Whoever learns of its end must find its last words in the log.
+        self.process.ended().inspect(|_| _ = self.log_pipe.flush())
     }
 
     fn is_alive(&mut self) -> bool {
@@ -277,6 +287,7 @@ impl Process for NativeProcess {
     }
 
     fn log(&self) -> String {
+        self.log_pipe.flush();
         self.log.tail()
     }
 }

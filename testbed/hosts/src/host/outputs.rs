@@ -9,11 +9,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use root::{Entry, Root};
-use testbed::paths::real_path;
-use testbed::run::result::Failure;
+use testbed::paths::{OUTPUT_MARK, real_path};
 use walkdir::WalkDir;
 
-use crate::error::unusable;
+use crate::error::{Error, unusable};
 
 /// Lets each output be absent at first, or empty if it is a directory.
 pub(crate) fn prepare(outputs: &[String], root: &mut Root) {
@@ -23,35 +22,37 @@ pub(crate) fn prepare(outputs: &[String], root: &mut Root) {
     }
 }
 
-/// Copies the outputs of a machine to the host. `machine` leads to its root.
-pub(crate) fn export(outputs: &[String], root: &Root, machine: &Path) -> Result<(), Failure> {
-    for output in outputs {
-        let real = real_path(output.as_ref());
-        let written =
-            PathBuf::from_iter(machine.iter().chain(root.seen_path(&real).iter().skip(1)));
+/// Copies an output to the host, and returns the number of its files. `machine` leads to the root
+/// that has them.
+pub(crate) fn export(output: &str, root: &Root, machine: &Path) -> Result<usize, Error> {
+    let real = real_path(output.as_ref());
+    let written = PathBuf::from_iter(machine.iter().chain(root.seen_path(&real).iter().skip(1)));
 
-        // Seen from here, a link of the machine would lead to a file of the host.
-        if written.ancestors().take_while(|dir| *dir != machine).any(Path::is_symlink) {
-            continue;
-        }
-
-        for entry in
-            WalkDir::new(&written).into_iter().flatten().filter(|it| it.file_type().is_file())
-        {
-            let below = entry.path().iter().skip(written.iter().count());
-            let target = PathBuf::from_iter(real.iter().chain(below));
-            replace(&real, &target, entry.path())
-                .map_err(|error| Failure::Broken { what: unusable(&target)(error).to_string() })?;
-        }
+    // Seen from here, a link of the machine would lead to a file of the host.
+    if written.ancestors().take_while(|dir| *dir != machine).any(Path::is_symlink) {
+        return Ok(0);
     }
-    Ok(())
+
+    let entries = WalkDir::new(&written).into_iter().flatten();
+    let files = Vec::from_iter(entries.filter(|entry| entry.file_type().is_file()));
+    for file in &files {
+        let below = file.path().iter().skip(written.iter().count());
+        let target = PathBuf::from_iter(real.iter().chain(below));
+        replace(&real, &target, file.path()).map_err(unusable(&target))?;
+    }
+
+    if real.is_dir() {
+        File::create(real.join(OUTPUT_MARK)).map_err(unusable(&real))?;
+    }
+    Ok(files.len())
 }
 
 /// Replaces a file of an output in one step, since other runs may write it at the same time.
 fn replace(output: &Path, target: &Path, source: &Path) -> io::Result<()> {
     let dir = target.parent().unwrap_or(target);
     if dir.ancestors().take_while(|dir| dir.starts_with(output)).any(Path::is_symlink) {
-        return Err(io::Error::other("a symbolic link leads out of the output"));
+        let why = format!("a symbolic link leads {} out of its output; remove it", dir.display());
+        return Err(io::Error::new(io::ErrorKind::CrossesDevices, why));
     }
     fs::create_dir_all(dir)?;
 

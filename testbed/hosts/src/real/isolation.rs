@@ -10,6 +10,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use nix::errno::Errno;
+use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use root::{Entry, Mounts, RUN};
 use rustix::path::Arg as _;
@@ -92,6 +94,7 @@ impl Isolation {
             if ignores_permissions {
                 root::user::ignore_permissions()?;
             }
+            close_inherited_files()?;
             rustix::thread::set_no_new_privs(true)?;
             Ok(rustix::process::chdir(&*dir)?)
         };
@@ -153,6 +156,18 @@ fn create_user_namespace() -> io::Result<File> {
 
     shell.wait()?; // This closes its input first.
     namespace
+}
+
+/// Keeps a program from getting the descriptors that this one was started with, as by `flock`.
+/// They lead to the host's files.
+#[expect(unsafe_code)]
+fn close_inherited_files() -> nix::Result<()> {
+    let at_exec = libc::CLOSE_RANGE_CLOEXEC as usize;
+    // SAFETY: The call takes only numbers, and closes nothing before the `exec`.
+    Errno::result(unsafe {
+        libc::syscall(libc::SYS_close_range, 3_usize, u32::MAX as usize, at_exec)
+    })
+    .map(drop)
 }
 
 /// Does work that changes the namespaces of its thread.

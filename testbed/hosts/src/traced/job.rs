@@ -122,7 +122,10 @@ impl Job {
 
     /// Records the present line of a server or a client.
     pub(super) fn end_line(&mut self, now: Duration, printed: &mut Lines) {
-        let text = String::from_utf8_lossy(self.line.trim_ascii_end()).into_owned();
+        let mut text = String::from_utf8_lossy(self.line.trim_ascii_end()).into_owned();
+        if self.line.len() == LINE_BYTES_MAX {
+            text.push('…'); // By this, the redaction recognizes the beginning of a secret.
+        }
         self.line.clear();
 
         let source = match (&self.purpose, self.host) {

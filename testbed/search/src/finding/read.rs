@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use checker::text::printable;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::PAGE;
@@ -15,7 +16,7 @@ use testbed::spec::system::SHIPPED;
 
 use super::flags::value_of;
 use super::{
-    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, checksum, is_unfinished, trust,
+    FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };
 
 /// A directory with one of these files is a finding, or what is left of one.
@@ -114,7 +115,10 @@ impl SavedFinding {
     pub fn open(dir: &Path) -> Result<Self, Error> {
         let manifest = read_manifest(dir).and_then(checked).map_err(|problem| problem.of(dir))?;
         for (name, expected) in &manifest.files {
-            if hash(read_file(dir, name).map_err(|problem| problem.of(dir))?) != *expected {
+            let bytes = read_file(dir, name).map_err(|problem| problem.of(dir))?;
+            let mut events = serde_json::Deserializer::from_slice(&bytes).into_iter::<IgnoredAny>();
+            let is_invalid = name == "history.jsonl" && events.any(|event| event.is_err());
+            if hash(&bytes) != *expected || is_invalid {
                 return Err(damaged(name, CHANGED).of(dir));
             }
         }
@@ -155,6 +159,11 @@ impl SavedFinding {
         else {
             return Err(FindingError::Draws(file.to_owned()).of(&self.dir));
         };
+
+        let Test { file: tested, needed_faults, .. } = &self.manifest.test;
+        if file == tested && needed_faults.iter().any(|index| *index >= scenario.faults.len()) {
+            return Err(damaged(MANIFEST, "needs a fault that its test lacks").of(&self.dir));
+        }
 
         let dir = self.dir.canonicalize().unwrap_or_default();
         let name = dir.file_name().unwrap_or_default().display();

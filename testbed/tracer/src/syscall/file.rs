@@ -21,6 +21,7 @@ mod lock;
 mod name;
 mod open;
 mod outside;
+mod overlay;
 mod status;
 mod sync;
 mod target;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use checker::text::quoted;
+use checker::text::{printable, quoted};
 use search::finding::{ORIGINAL, SavedFinding};
 use testbed::output::run_dir;
 use testbed::run::repeat::recorded::{self, Comparison};
@@ -64,7 +64,10 @@ impl Record {
     /// but that this shows no fix.
     pub(super) fn text(&self, is_weak: bool) -> String {
         let mut text = match &self.comparison {
-            Some(comparison) => comparison.text.clone(),
+            // It quotes the files of a finding, which may be a stranger's.
+            Some(comparison) => {
+                comparison.text.lines().map(|line| printable(line) + "\n").collect()
+            }
             None if self.is_expected => {
                 "No run of this seed is recorded, so the replay is not compared.\n".to_owned()
             }

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{FILE, Fingerprint, Observation, difference, observations};
+use super::{FILE, Fingerprint, Inputs, Observation, difference, hints, observations};
 use crate::cluster::messages::LogLine;
 use crate::date::Date;
 use crate::run::redaction::Redaction;
@@ -29,6 +29,13 @@ pub struct Comparison {
 #[must_use]
 pub fn exists(dir: &Path) -> bool {
     dir.join(FILE).exists()
+}
+
+/// The variables that a run has had with other values than the run in a directory, or not at all.
+#[must_use]
+pub fn changed_variables(dir: &Path, inputs: &Inputs) -> Vec<String> {
+    let recorded = lines::<Fingerprint>(&dir.join(FILE)).pop();
+    recorded.map_or(Vec::new(), |recorded| recorded.changed_variables(&hints(inputs)))
 }
 
 /// The date of the run in a directory, if it has one.

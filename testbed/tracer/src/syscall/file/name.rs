@@ -8,12 +8,13 @@ use nix::errno::Errno;
 use nix::libc::{self, AT_FDCWD, AT_SYMLINK_NOFOLLOW};
 
 use super::target::{Target, file_time, resolve, with_disk};
-use super::{hermetic, outside};
+use super::{hermetic, outside, overlay};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile};
 use crate::files::{Place, origin_of_new, seen_path};
 use crate::inodes::{FileId, Origin, Times};
+use crate::sys;
 
 /// Maximum bytes of a path on a hermetic machine. The tracer cannot open one beyond `PATH_MAX`.
 const HERMETIC_PATH_MAX: usize = 2048;
@@ -50,6 +51,11 @@ impl Name {
             return Err(Errno::ENAMETOOLONG);
         }
         Ok(name)
+    }
+
+    /// The path at which the tracer finds it.
+    fn for_tracer(&self) -> PathBuf {
+        sys::path_of(&self.directory.file).join(self.path.file_name().unwrap_or_default())
     }
 
     fn machine(&self) -> Option<usize> {
@@ -245,7 +251,17 @@ pub(in crate::syscall) fn renameat2(
     let Some(moved) = old.target(call) else { return Ok(Outcome::Pass) };
     let victim = new.target(call);
     let replaced = new.save(call);
-    call.perform()?;
+
+    let is_refused_by_overlay = moved.metadata.is_dir()
+        && matches!(moved.info.inode.origin, Origin::Host { .. })
+        && [&old, &new].iter().all(|name| name.directory.metadata.dev() == moved.metadata.dev())
+        && flags & !libc::RENAME_NOREPLACE == 0;
+    match call.perform() {
+        Err(Failure::Errno(Errno::EXDEV)) if is_refused_by_overlay => {
+            overlay::move_directory(&old.for_tracer(), &new.for_tracer())?;
+        }
+        performed => _ = performed?,
+    }
 
     if let Some(victim) = &victim {
         note_links(call, victim);

@@ -68,13 +68,16 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
 
     Some(match file {
         "net" => net::content(call, path.get(1)?, &real_path)?,
-        "mounts" => mounts(),
+        "mounts" => mounts()
+            .map(|[source, point, kind, _]| format!("{source} {point} {kind} rw 0 0\n"))
+            .collect(),
+        "mountinfo" => mount_info(),
         // `init` is a copy of the tracer's process.
         "cmdline" if id == 1 => "init\0".to_owned(),
         "environ" | "maps" if id == 1 => String::new(),
         "maps" => fs::read_to_string(real_path).ok()?.lines().map(fixed_mapping).collect(),
-        "autogroup" | "cgroup" | "cpuset" | "mountinfo" | "mountstats" | "numa_maps" | "sched"
-        | "smaps" | "smaps_rollup" => String::new(),
+        "autogroup" | "cgroup" | "cpuset" | "mountstats" | "numa_maps" | "sched" | "smaps"
+        | "smaps_rollup" => String::new(),
         "oom_score" => "0\n".to_owned(),
         "fdinfo" => {
             let is_repeatable =
@@ -163,10 +166,18 @@ fn fixed_status(line: &str, machine: &Machine) -> String {
     format!("{name}:\t{value}")
 }
 
-/// `/proc/PID/mounts`, in agreement with `stat`. The real mounts depend on those of the host.
-fn mounts() -> String {
-    let temporary = TEMPORARY.map(|dir| format!("tmpfs {dir} tmpfs rw 0 0\n")).concat();
-    format!("/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\nsysfs /sys sysfs ro 0 0\n{temporary}")
+/// The source, the point, the type and the device of each mount, in agreement with `stat`. The real
+/// mounts depend on those of the host.
+fn mounts() -> impl Iterator<Item = [&'static str; 4]> {
+    let lasting = [["/dev/sda1", "/", "ext4", "8:1"], ["proc", "/proc", "proc", "0:255"]];
+    lasting.into_iter().chain(TEMPORARY.map(|dir| ["tmpfs", dir, "tmpfs", "0:255"]))
+}
+
+fn mount_info() -> String {
+    let line = |(id, [source, point, kind, device]): (u32, [&str; 4])| {
+        format!("{id} 1 {device} / {point} rw - {kind} {source} rw\n")
+    };
+    (1..).zip(mounts()).map(line).collect()
 }
 
 /// A line of `/proc/PID/maps` with the device and the inode that a file of the host shows.

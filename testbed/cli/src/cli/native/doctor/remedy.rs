@@ -305,7 +305,7 @@ mod tests {
             (("proc/sys/kernel/yama/ptrace_scope", "3\n"), "sudo reboot"),
             (("proc/sys/kernel/yama/ptrace_scope", "1\n"), "No setting"),
             (("proc/sys/kernel/osrelease", "5.4.0-42-generic\n"), "needs Linux 5.12"),
-            (("proc/sys/kernel/osrelease", "5.10.0-8-amd64\n"), "No setting"),
+            (("proc/sys/kernel/osrelease", "5.15.0-8-generic\n"), "No setting"),
         ] {
             let found = remedies("x86_64", &[file, TUN], ALL);
             assert!(found.len() == 1 && format!("{found:?}").contains(wanted), "{found:?}");

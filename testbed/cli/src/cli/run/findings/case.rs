@@ -9,6 +9,7 @@ use search::regression::{FailedRun, TestResult};
 use testbed::error::Error;
 use testbed::judge::{self, Judgement, Outcome};
 use testbed::output::report::Case;
+use testbed::run::repeat::recorded;
 
 /// The case of a finding whose test has run.
 pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
@@ -25,6 +26,7 @@ pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
     } else if judgement.outcome.is_success() {
         lines.push(format!("the recorded seed no longer fails, and {passed}"));
         lines.push(strength(rate, passes));
+        lines.extend(other_environment(saved, result));
         lines.extend(judgement.failed_checks.iter().map(|check| format!("known failure: {check}")));
     } else {
         lines.push(format!("nothing failed, but the bug may still be there ({passed})"));
@@ -69,6 +71,12 @@ fn failed(FailedRun { scenario, symptom, report, .. }: &FailedRun, recorded: &st
         what if what == recorded => format!("{run} still fails: {what}"),
         what => format!("{run} fails: {what} (the recorded failure was: {recorded})"),
     }
+}
+
+/// Another value of a variable may be the fix, or may only hide the bug. The user knows which.
+fn other_environment(saved: &SavedFinding, result: &TestResult) -> Option<String> {
+    let names = recorded::changed_variables(&saved.dir, result.inputs.as_ref()?).join(", ");
+    (!names.is_empty()).then(|| format!("variables that differ from the recorded run: {names}"))
 }
 
 fn strength(rate: Rate, passes: u32) -> String {
