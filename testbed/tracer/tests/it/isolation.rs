@@ -34,7 +34,6 @@ impl Cluster {
         });
         let config = Config {
             directory: dir.path().into(),
-
             machines: machines.into(),
             network,
             ..one_machine()
