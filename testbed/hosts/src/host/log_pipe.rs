@@ -1,4 +1,4 @@
-//! A pipe in front of a log, in real time. Given the file itself, a program would empty it with
+//! A pipe in front of a log, in real time. Given the file itself, a program could empty it with
 //! `> /dev/stderr`, and with it the evidence of a failure.
 
 use std::fs::File;
@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags, fchmod, fcntl_setfl};
 /// The capacity of a pipe, so that one read empties it.
 const CAPACITY: usize = 64 << 10;
 
-/// The end of a pipe that is copied to a log.
+/// The reading end of a pipe that is copied to a log.
 pub(super) struct LogPipe {
     reader: PipeReader,
     log: Mutex<File>,
