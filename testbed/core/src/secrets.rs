@@ -86,7 +86,9 @@ pub fn note(settings: impl IntoIterator<Item = (String, String)>, files: &[&Path
 
     // A program may print the password of a URL by itself.
     for (name, url) in found.clone() {
-        found.extend(password_in(&url).map(|it| (format!("{name}_PASSWORD"), it.to_owned())));
+        found.extend(
+            password_in(&url).map(|password| (format!("{name}_PASSWORD"), password.to_owned())),
+        );
     }
 
     let mut known = KNOWN.lock();

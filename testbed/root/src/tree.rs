@@ -138,7 +138,7 @@ impl Root {
 
     /// Hides a path of the host wherever the root shows it.
     pub fn hide(&mut self, real: &Path) {
-        let moved = self.moves.iter().filter_map(|it| rebased(real, &it.real, &it.seen));
+        let moved = self.moves.iter().filter_map(|moved| rebased(real, &moved.real, &moved.seen));
         for seen in Vec::from_iter(moved.chain([real.to_owned()])) {
             if self.host_path(&seen).is_some() {
                 self.put(seen, Entry::Hidden);
@@ -148,7 +148,7 @@ impl Root {
 
     /// The paths of the host that have moved.
     pub fn moved(&self) -> impl Iterator<Item = &Path> {
-        self.moves.iter().map(|it| &*it.real)
+        self.moves.iter().map(|moved| &*moved.real)
     }
 
     /// Whether the root has an entry of its own at this very path.
@@ -158,7 +158,8 @@ impl Root {
 
     /// The path at which programs see a path of the host.
     pub fn seen_path(&self, real: &Path) -> PathBuf {
-        let moved = self.moves.iter().rev().find_map(|it| rebased(real, &it.real, &it.seen));
+        let moved =
+            self.moves.iter().rev().find_map(|moved| rebased(real, &moved.real, &moved.seen));
         moved.unwrap_or_else(|| real.to_owned())
     }
 
@@ -167,11 +168,13 @@ impl Root {
     pub fn host_path(&self, seen: &Path) -> Option<PathBuf> {
         let seen = self.resolve(seen);
         let mut entries = seen.ancestors().filter_map(|path| self.entries.get(path));
-        if entries.any(|it| matches!(it, Entry::File(_) | Entry::Hidden | Entry::EmptyDirectory)) {
+        if entries
+            .any(|entry| matches!(entry, Entry::File(_) | Entry::Hidden | Entry::EmptyDirectory))
+        {
             return None;
         }
 
-        let moved = self.moves.iter().find_map(|it| rebased(&seen, &it.seen, &it.real));
+        let moved = self.moves.iter().find_map(|moved| rebased(&seen, &moved.seen, &moved.real));
         moved.or_else(|| (!host::left_out().any(|dir| seen.starts_with(dir))).then_some(seen))
     }
 

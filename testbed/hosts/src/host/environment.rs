@@ -45,7 +45,7 @@ fn has_name(file: &[u8], name: &str) -> bool {
     }
 
     let is_in_name =
-        |byte: Option<&u8>| byte.is_some_and(|it| it.is_ascii_alphanumeric() || *it == b'_');
+        |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     memmem::find_iter(file, name.as_bytes())
         .any(|start| !is_in_name(file[..start].last()) && !is_in_name(file.get(start + name.len())))
 }

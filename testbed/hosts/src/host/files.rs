@@ -72,7 +72,9 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
     outputs::prepare(&scenario.sut.outputs, &mut root);
     link_neighbours(&mut root, project);
     describe_machine(&mut root);
-    if let Some(templates) = scenario.templates().filter(|it| !it.dir.starts_with(&it.seen_at)) {
+    if let Some(templates) =
+        scenario.templates().filter(|templates| !templates.dir.starts_with(&templates.seen_at))
+    {
         root.put(&templates.seen_at, Entry::Link(root.seen_path(&templates.dir)));
     }
     Ok(root)
@@ -86,7 +88,9 @@ fn temporary_inputs(scenario: &Scenario, named: &Named) -> Vec<PathBuf> {
 
     let mut entries = Vec::from_iter(named.temporary_entries());
     entries.dedup_by(|inner, outer| inner.starts_with(outer));
-    entries.retain(|entry| scenario.sut.outputs.iter().all(|it| real_path(it.as_ref()) != *entry));
+    entries.retain(|entry| {
+        scenario.sut.outputs.iter().all(|output| real_path(output.as_ref()) != *entry)
+    });
     entries
 }
 

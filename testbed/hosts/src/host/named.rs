@@ -66,7 +66,8 @@ impl Named {
     /// Adds the words of some texts, and of the scripts that those name. Returns all these texts.
     fn add(&mut self, texts: Vec<String>, dir: &Path) -> Vec<Vec<u8>> {
         // A whole line is a path even if it has spaces.
-        let mut words = BTreeSet::from_iter(texts.iter().filter(|it| !it.contains('\n')).cloned());
+        let mut words =
+            BTreeSet::from_iter(texts.iter().filter(|text| !text.contains('\n')).cloned());
         words.extend(texts.iter().flat_map(|text| path_words(text.as_bytes())).map(str::to_owned));
 
         let is_script = |path: &PathBuf| {
@@ -110,8 +111,10 @@ impl Named {
         let mut entries = BTreeSet::from_iter(paths.iter().filter_map(|path| entry_of(path)));
 
         // A script in /tmp itself may import another one without its extension.
-        for (dir, words) in
-            self.words.iter().filter(|(dir, _)| TEMPORARY.iter().any(|it| *dir == *it))
+        for (dir, words) in self
+            .words
+            .iter()
+            .filter(|(dir, _)| TEMPORARY.iter().any(|temporary| *dir == *temporary))
         {
             let is_named = |path: &PathBuf| {
                 words.contains(&*path.file_stem().unwrap_or_default().to_string_lossy())

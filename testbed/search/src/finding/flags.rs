@@ -27,7 +27,7 @@ impl Portable {
     pub(super) fn of(scenario: &Scenario) -> Self {
         let mut flags = Subject::of(scenario);
         let has = |flags: &mut Subject, name| {
-            flags.values_mut().any(|it| it.contains(&placeholder(name)))
+            flags.values_mut().any(|value| value.contains(&placeholder(name)))
         };
 
         // A script may have `${HOME}` itself, and that must stay as it is.

@@ -22,7 +22,8 @@ pub(super) fn remember(manifest: &Manifest) {
 
 /// Whether the user has written a finding that asks for the same, in the same working directory.
 pub(super) fn is_own(manifest: &Manifest) -> bool {
-    record(manifest).is_some_and(|(file, text)| fs::read_to_string(file).is_ok_and(|it| it == text))
+    record(manifest)
+        .is_some_and(|(file, text)| fs::read_to_string(file).is_ok_and(|saved| saved == text))
 }
 
 fn record(manifest: &Manifest) -> Option<(PathBuf, String)> {
