@@ -1,9 +1,9 @@
 //! The loop of daily work: lints, the short tests that a change can affect, and the table of
 //! verdicts.
 //!
-//! It builds with the arguments of `cargo xtask test`, whatever has changed. Cargo then compiles
-//! only the affected crates, where a narrower selection would give their dependencies other
-//! features, and compile those again.
+//! It builds with the arguments of `cargo xtask ci` and `cargo xtask bless`, whatever has changed.
+//! Cargo then compiles only the affected crates, where a narrower selection would give their
+//! dependencies other features, and compile those again.
 
 mod impact;
 
@@ -39,7 +39,7 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
         ci::lint_simulated()?;
     }
 
-    // The short size does not build these. Those of the simulator have a build of their own.
+    // These are too slow without optimization. Those of the simulator have a build of their own.
     for package in NOT_IN_SHORT_BUILD {
         if package != "sim" && has_own_build(&impact, package) {
             step(package, cargo(&["test", "--release", "-p", package]))?;
@@ -50,10 +50,16 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     parts.extend(impact.needs_simulator().then_some(Part::Simulated));
     let is_chosen = |test: &str| {
         let (package, _) = test.split_once("::").unwrap_or_default();
-        impact.affected.contains(package) || test.starts_with(VERDICTS)
+        (impact.affected.contains(package) && !is_only_linted(&impact, package))
+            || test.starts_with(VERDICTS)
     };
-    let selection =
-        Selection { size: Size::Short, parts: &parts, is_chosen: &is_chosen, may_skip: true };
+    let selection = Selection {
+        size: Size::Short,
+        parts: &parts,
+        is_chosen: &is_chosen,
+        may_skip: true,
+        builds_all: true,
+    };
     let code = test::run(selection, times);
 
     print_left_out(&impact);
@@ -63,6 +69,12 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
 /// Whether a package that the short size lacks is worth a build for its tests.
 fn has_own_build(impact: &Impact, package: &str) -> bool {
     if package == "sim" { impact.needs_simulator() } else { impact.changed.contains(package) }
+}
+
+/// Whether the tests of an affected package would add too little for their time.
+fn is_only_linted(impact: &Impact, package: &str) -> bool {
+    impact.only_set_up.contains(package)
+        || (NOT_IN_SHORT_BUILD.contains(&package) && !has_own_build(impact, package))
 }
 
 /// The last commit that this branch shares with its upstream, or else with `main`.
@@ -89,13 +101,8 @@ fn print_left_out(impact: &Impact) {
         return;
     }
 
-    let is_only_linted = |package: &&String| {
-        NOT_IN_SHORT_BUILD.contains(&package.as_str()) && !has_own_build(impact, package)
-    };
-    println!(
-        "affected, but only linted: {}",
-        listed(impact.affected.iter().filter(is_only_linted))
-    );
+    let linted = impact.affected.iter().filter(|package| is_only_linted(impact, package));
+    println!("affected, but only linted: {}", listed(linted));
 
     let mut parts = BTreeSet::from([Part::Examples]);
     for package in &impact.affected {

@@ -16,7 +16,9 @@ pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
         times.charge(Stage::Lint, lint)?;
     }
 
-    Ok(test::run(Selection { size: Size::Long, parts, is_chosen: &|_| true, may_skip }, times))
+    let selection =
+        Selection { size: Size::Long, parts, is_chosen: &|_| true, may_skip, builds_all: true };
+    Ok(test::run(selection, times))
 }
 
 /// Checks the format and the lints. Cargo repeats only those that a change affects.

@@ -166,7 +166,13 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Test { all, no_skip } => {
             let size = if all { Size::Long } else { Size::Short };
             let parts = Part::value_variants();
-            let selection = Selection { size, parts, is_chosen: &|_| true, may_skip: !no_skip };
+            let selection = Selection {
+                size,
+                parts,
+                is_chosen: &|_| true,
+                may_skip: !no_skip,
+                builds_all: all,
+            };
             return Ok(test::run(selection, Times::new()));
         }
         Task::Ci { parts, no_skip } => return ci::run(&parts, !no_skip),

@@ -100,12 +100,14 @@ pub(crate) struct Selection<'a> {
     pub(crate) is_chosen: &'a Filter<'a>,
     /// Whether the run passes although a test lacks its tool.
     pub(crate) may_skip: bool,
+    /// Whether the build has all packages, and RocksDB. That takes minutes more the first time.
+    pub(crate) builds_all: bool,
 }
 
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
 pub(crate) fn run(selection: Selection<'_>, times: Times) -> ExitCode {
-    let Selection { size, parts, is_chosen, may_skip } = selection;
-    let run = Run { size, parts, is_chosen, times, tally: Mutex::default() };
+    let Selection { size, parts, is_chosen, may_skip, builds_all } = selection;
+    let run = Run { size, parts, is_chosen, builds_all, times, tally: Mutex::default() };
     if run.includes(Part::Lint) {
         run.step("tidy", || tidy::check(&root()));
     }
@@ -128,8 +130,14 @@ pub(crate) fn run_nightly(build: Build, is_chosen: &Filter<'_>) -> anyhow::Resul
         Build::Normal => &[Part::Store, Part::Servers, Part::Crates],
         Build::Simulated => &[Part::Simulated],
     };
-    let run =
-        Run { size: Size::Nightly, parts, is_chosen, times: Times::new(), tally: Mutex::default() };
+    let run = Run {
+        size: Size::Nightly,
+        parts,
+        is_chosen,
+        builds_all: true,
+        times: Times::new(),
+        tally: Mutex::default(),
+    };
 
     let ended = run.long();
     let tally = run.finish(ended, false);
@@ -153,6 +161,7 @@ struct Run<'a> {
     size: Size,
     parts: &'a [Part],
     is_chosen: &'a Filter<'a>,
+    builds_all: bool,
     times: Times,
     tally: Mutex<Tally>,
 }
@@ -233,12 +242,12 @@ impl Run<'_> {
         }
 
         // Each part builds the whole workspace, since tests start the programs of other packages.
-        let with_rocksdb = self.size >= Size::Long && self.has("RocksDB", "tests of the engine")?;
+        let with_rocksdb = self.builds_all && self.has("RocksDB", "tests of the engine")?;
         let test = |arguments: &[&str]| {
             let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
             if with_rocksdb {
                 enable_rocksdb(&mut command);
-            } else if self.size == Size::Short {
+            } else if !self.builds_all {
                 command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
             }
             command

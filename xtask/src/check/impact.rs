@@ -40,6 +40,9 @@ const SHARED: &[(&str, &[&str])] = &[
     ("sim/bugs/", &["grader"]),
 ];
 
+/// The store's tests start their servers with this package. Its own tests cover that.
+const STARTS_SERVERS: &str = "splitbrain-hosts";
+
 /// The names of packages.
 type Names = BTreeSet<String>;
 
@@ -60,6 +63,8 @@ pub(super) struct Impact {
     pub(super) changed: Names,
     /// These, and the packages whose code or tests depend on changed code.
     pub(super) affected: Names,
+    /// Those of the affected packages that use changed code only to set their tests up.
+    pub(super) only_set_up: Names,
     pub(super) unaffected: Names,
 }
 
@@ -125,9 +130,16 @@ impl Workspace {
         }
 
         let mut affected = &changed | &rebuilt;
+        let has_new_set_up = rebuilt.remove(STARTS_SERVERS);
         affected.extend(self.names(|package| !package.dev_dependencies.is_disjoint(&rebuilt)));
+
+        let starts_servers = self
+            .names(|package| has_new_set_up && package.dev_dependencies.contains(STARTS_SERVERS));
+        let only_set_up = &starts_servers - &affected;
+        affected.extend(starts_servers);
+
         let unaffected = self.names(|package| !affected.contains(&package.name));
-        Impact { changed, affected, unaffected }
+        Impact { changed, affected, only_set_up, unaffected }
     }
 
     fn owner(&self, file: &str) -> Option<&Package> {
@@ -165,6 +177,8 @@ mod tests {
             assert!(impact.unaffected.contains(unaffected), "{file}");
             assert_eq!(impact.needs_simulator(), needs_simulator, "{file}");
         }
+        assert!(impact("testbed/world/src/lib.rs").only_set_up.contains("kv-server"));
+        assert!(impact("kv/src/lib.rs").only_set_up.is_empty());
         assert!(impact("Cargo.lock").unaffected.is_empty());
     }
 
