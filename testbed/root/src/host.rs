@@ -91,16 +91,18 @@ impl Host {
     }
 }
 
-/// The entries that let the user change those files of an overlay that belong to others.
+/// The entries that let the user change those files of an overlay that belong to others, and the
+/// first such file that is beyond the limits.
 ///
 /// An overlay cannot copy a file whose user or group has no id in the namespace, as in a directory
 /// that a team shares. So the private layer gets them in advance, the topmost first. The search
 /// does not enter the user's own directories, or it would read each project in full.
-pub(crate) fn adopted(source: &Path, seen: &Path) -> Vec<(PathBuf, Entry)> {
+pub(crate) fn adopted(source: &Path, seen: &Path) -> (Vec<(PathBuf, Entry)>, Option<PathBuf>) {
     let own = (geteuid().as_raw(), getegid().as_raw());
     let is_writable = |path: &Path| access(path, Access::READ_OK | Access::WRITE_OK).is_ok();
 
     let mut entries = Vec::new();
+    let mut left_out = None;
     let mut bytes = 0;
     let mut pending = VecDeque::from([(source.to_owned(), seen.to_owned())]);
     while let Some((dir, seen)) = pending.pop_front() {
@@ -112,19 +114,20 @@ pub(crate) fn adopted(source: &Path, seen: &Path) -> Vec<(PathBuf, Entry)> {
                 continue;
             }
 
-            if file.is_dir() {
+            if entries.len() == ADOPTED_MAX {
+                return (entries, left_out.or(Some(path)));
+            } else if file.is_dir() {
                 entries.push((seen.join(&name), Entry::Directory));
                 pending.push_back((path, seen.join(name)));
-            } else if file.is_file() && bytes + file.len() <= ADOPTED_BYTES_MAX {
+            } else if bytes + file.len() > ADOPTED_BYTES_MAX {
+                left_out.get_or_insert(path);
+            } else if file.is_file() {
                 bytes += file.len();
                 entries.push((seen.join(name), Entry::Copy(path)));
             }
-            if entries.len() == ADOPTED_MAX {
-                return entries;
-            }
         }
     }
-    entries
+    (entries, left_out)
 }
 
 /// How to show a path that has no mounts below it. Sockets, FIFOs and devices are left out.

@@ -97,6 +97,9 @@ pub(crate) fn handle(
         Rule::Fail(errno) => Err((*errno).into()),
         Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
     };
+    if is_refused_by_overlay(id, &handled) {
+        handled = unsupported("changes a file that has another user or group than yours");
+    }
     record(&mut call, rule, &handled);
     follow_denial(&mut call, rule, &handled);
     if let Some(hook) = &hook {
@@ -108,6 +111,13 @@ pub(crate) fn handle(
         Err(Failure::Fatal(error)) => Err(error),
         _ => reached.map_or(Ok(()), Err),
     }
+}
+
+/// Whether an overlay could not copy a file, because its owner has no id in the namespace. The
+/// program is not to blame for what would follow from that error.
+fn is_refused_by_overlay(id: u64, handled: &Handled) -> bool {
+    matches!(handled, Err(Failure::Errno(Errno::EOVERFLOW)))
+        && Sysno::new(id as usize).is_some_and(paths::is_recorded)
 }
 
 /// Notes that a call is denied, or that the program goes on after that.

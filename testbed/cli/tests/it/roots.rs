@@ -226,9 +226,25 @@ fn files_that_others_share_with_the_user_can_be_changed_privately() {
     assert_eq!(site.shell("cat a/b/*").text, "old\n");
 }
 
+/// Regression: the command got `EOVERFLOW`, and was blamed for it.
+#[test]
+#[ignore = "needs servers"]
+fn too_many_files_of_others_are_no_failure_of_the_program() {
+    let site = Site::new();
+    site.privileged_shell("umask 0; mkdir a; cd a; touch $(seq 1001); mkdir z; touch z/file")
+        .assert(0, &[]);
+    site.line("run --seed 1 -- cat a/z/file").assert(0, &[]);
+
+    let code = if geteuid().is_root() { 2 } else { 0 };
+    for change in ["tee a/z/file", "rm a/z/file", "mkdir a/z/new", "mv a/z/file ."] {
+        site.line(&format!("run --seed 1 -- {change}")).assert(code, &[]);
+    }
+    site.line("run no-faults --backend local -- tee a/z/file").assert(code, &[]);
+}
+
 /// Regression: each of these commands failed, although it is correct.
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "needs servers"]
 fn root_behaves_like_an_ordinary_file_system() {
     let site = Site::new();
     site.shell("mkdir -p tests/unit; touch tests/unit/a.py").assert(0, &[]);
@@ -239,6 +255,7 @@ fn root_behaves_like_an_ordinary_file_system() {
     );
 
     site.line("run --seed 1 --out tests -- sh -e test.sh").assert(0, &[]);
+    site.line("run no-faults --backend local -- sh -e test.sh").assert(0, &[]);
     assert!(site.path("tests/unit/a.py").exists());
 }
 

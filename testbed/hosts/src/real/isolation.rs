@@ -1,6 +1,8 @@
 //! What a host of the backend `local` has to itself besides its network: its root, its user, its
 //! name and its System V IPC.
 
+mod renames;
+
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -13,7 +15,9 @@ use std::thread;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, fstatfs};
 use root::{Entry, Mounts, RUN};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::path::Arg as _;
 use testbed::cluster::Endpoint;
 
@@ -28,14 +32,19 @@ const OF_HOST: [&str; 2] = ["TMPDIR", "XDG_RUNTIME_DIR"];
 
 /// The namespaces of a node, of a service, or of the clients.
 pub(super) struct Isolation {
-    /// Those of the mounts, the IPC, the name and the user, in the order in which they are entered.
-    namespaces: Arc<[File; 4]>,
+    entrance: Arc<Entrance>,
     mounts: Mounts,
-    ignores_permissions: bool,
-    root: File,
     layer: OwnedFd,
     /// What the private layer had before the first start of the servers.
     given: OnceLock<Listing>,
+}
+
+/// What a process needs in order to enter a host.
+struct Entrance {
+    /// Those of the mounts, the IPC, the name and the user, in the order in which they are entered.
+    namespaces: [File; 4],
+    ignores_permissions: bool,
+    root: File,
 }
 
 impl Isolation {
@@ -60,19 +69,16 @@ impl Isolation {
             let layer = mounts.enter().map_err(|failure| mounts.explain(failure))?;
 
             let open = |kind| File::open(format!("/proc/thread-self/ns/{kind}"));
-            Ok(Self {
-                namespaces: Arc::new([open("mnt")?, open("ipc")?, open("uts")?, user]),
-                mounts,
+            let entrance = Arc::new(Entrance {
+                namespaces: [open("mnt")?, open("ipc")?, open("uts")?, user],
                 ignores_permissions: root.ignores_permissions,
                 root: File::open("/")?,
-                layer,
-                given: OnceLock::new(),
-            })
+            });
+            Ok(Self { entrance, mounts, layer, given: OnceLock::new() })
         })
     }
 
     /// Lets a command run on the host.
-    #[expect(unsafe_code)]
     pub(super) fn confine(&self, layout: &Layout, command: &mut Command) -> io::Result<()> {
         let is_stated = |name: &str| command.get_envs().any(|(stated, _)| stated == name);
         let defaults =
@@ -83,24 +89,10 @@ impl Isolation {
         command.envs(defaults);
 
         let dir = layout.seen_path(command.get_current_dir().unwrap_or(".".as_ref()));
-        let dir = dir.into_c_str()?.into_owned();
-        let namespaces = self.namespaces.clone();
-        let ignores_permissions = self.ignores_permissions;
-
-        let enter = move || {
-            for namespace in &*namespaces {
-                setns(namespace, CloneFlags::empty())?;
-            }
-            if ignores_permissions {
-                root::user::ignore_permissions()?;
-            }
-            close_inherited_files()?;
-            rustix::thread::set_no_new_privs(true)?;
-            Ok(rustix::process::chdir(&*dir)?)
-        };
-        // SAFETY: The closure only makes system calls, and allocates nothing.
-        unsafe { command.pre_exec(enter) };
-        Ok(())
+        let entrance = self.entrance.clone();
+        entrance.admit(command, &dir)?;
+        // If this fails, the program gets the error of its rename.
+        renames::watch(command, move |old| _ = entrance.make_movable(old))
     }
 
     /// Empties the temporary directories.
@@ -108,14 +100,14 @@ impl Isolation {
         on_own_thread(|| {
             // Threads normally share their root.
             unshare(CloneFlags::CLONE_FS)?;
-            setns(&self.namespaces[0], CloneFlags::CLONE_NEWNS)?;
+            setns(&self.entrance.namespaces[0], CloneFlags::CLONE_NEWNS)?;
             self.mounts.reboot().map_err(|failure| self.mounts.explain(failure))
         })
     }
 
     /// The path at which this process finds the root.
     pub(super) fn root(&self) -> PathBuf {
-        path_of(&self.root)
+        path_of(&self.entrance.root)
     }
 
     /// What the private layer had at the first call.
@@ -131,6 +123,47 @@ impl Isolation {
 
     fn list_layer(&self) -> Listing {
         Listing::of(&path_of(&self.layer).join("."), |_| false)
+    }
+}
+
+impl Entrance {
+    /// Lets a command start in a directory of the host.
+    #[expect(unsafe_code)]
+    fn admit(self: &Arc<Self>, command: &mut Command, dir: &Path) -> io::Result<()> {
+        let dir = dir.into_c_str()?.into_owned();
+        let entrance = self.clone();
+
+        let enter = move || {
+            for namespace in &entrance.namespaces {
+                setns(namespace, CloneFlags::empty())?;
+            }
+            if entrance.ignores_permissions {
+                root::user::ignore_permissions()?;
+            }
+            close_inherited_files()?;
+            rustix::thread::set_no_new_privs(true)?;
+            Ok(rustix::process::chdir(&*dir)?)
+        };
+        // SAFETY: The closure only makes system calls, and allocates nothing.
+        unsafe { command.pre_exec(enter) };
+        Ok(())
+    }
+
+    /// Brings a directory of an overlay into the private layer.
+    fn make_movable(self: &Arc<Self>, path: &Path) -> io::Result<()> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let dir =
+            rustix::fs::openat2(&self.root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?;
+        if path.starts_with(RUN) || fstatfs(dir)?.filesystem_type() != OVERLAYFS_SUPER_MAGIC {
+            return Ok(());
+        }
+
+        // `mv` copies what it cannot rename. It runs inside, so that no link can lead it outside.
+        let there_and_back = r#"mv -T "$0" "$0.$$~" && mv -T "$0.$$~" "$0""#;
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", there_and_back]).arg(path).stdin(Stdio::piped());
+        self.admit(&mut command, "/".as_ref())?;
+        command.output().map(drop)
     }
 }
 

@@ -59,6 +59,11 @@ impl Processes {
     /// of the clients.
     #[cfg(target_os = "linux")]
     pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, Error> {
+        // Without a tracer, we would not notice if a program failed for this reason.
+        if let Some(file) = &layout.root().unchangeable {
+            return Err(Error::ForeignFiles(file.clone()));
+        }
+
         let scenario = layout.scenario();
         let mut disks = Vec::new();
         for host in layout.hosts().filter(|host| small_disk::is_filled(scenario, (*host).into())) {
