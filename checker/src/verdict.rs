@@ -38,6 +38,9 @@ pub struct Reason {
 pub struct Evidence {
     /// One sentence.
     pub why: String,
+    /// Which of the ways to violate the guarantee it is, if the test bed has told them apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
     /// All witnesses, in the order in which they happened.
     pub events: Vec<Witness>,
     /// A cycle of dependencies between the operations among the witnesses, if that is the proof.

@@ -20,6 +20,7 @@ role, leader, votes, deadline = "follower", None, set(), 0
 committed, store = 0, {}
 # Of a leader: for each peer, the next entry to send and the last that it has.
 next_index, match_index = {}, {}
+heard = {}  # Of a leader: when each peer has last answered.
 waiting = {}  # The requests to answer, by the index and the term of their entries.
 
 
@@ -107,6 +108,7 @@ def grant_vote(message):
         if is_majority(len(votes)):
             node.log("leads in term", term)
             node.report("leader", term)
+            heard.update(dict.fromkeys(node.peers, time.monotonic()))
             role, leader = "leader", node.id
             for peer in node.peers:
                 next_index[peer], match_index[peer] = len(log), 0
@@ -123,7 +125,16 @@ def propose(request):
     count_copies()
 
 
+def is_deaf():
+    """Whether no majority has answered the leader for long. It then falls silent, or its heartbeats
+    would keep the others from electing one that can hear them."""
+    since = time.monotonic() - 2 * ELECTION_TIMEOUT[1]
+    return not is_majority(1 + sum(heard[peer] > since for peer in node.peers))
+
+
 def replicate(peer):
+    if is_deaf():
+        return
     index = next_index[peer]
     entries = log[index : index + BATCH]
     next_index[peer] += len(entries)  # If they are lost, the peer refuses the next message.
@@ -156,6 +167,7 @@ def appended(message):
     if not is_current(message) or role != "leader":
         return
     peer = message["src"]
+    heard[peer] = time.monotonic()
     if "retry" in message:
         next_index[peer] = min(max(message["retry"], match_index[peer] + 1), len(log))
     elif message["match"] > match_index[peer]:

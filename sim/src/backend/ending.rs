@@ -68,7 +68,7 @@ impl Ending for SimOperator {
 
         if has_recovered {
             let placement = self.placement();
-            let timeout = cluster.scenario.workload.recovery_timeout;
+            let timeout = cluster.scenario.workload.usual_recovery();
             let probe = |client| async move { placement.unreadable_slot(client, timeout).await };
             let slot = cluster.with_client(probe).await;
             failures.extend(slot.map(|slot| Failure::Unreadable { what: format!("slot {slot}") }));

@@ -5,6 +5,7 @@ pub mod calls;
 mod command;
 mod fault;
 pub mod messages;
+pub mod patience;
 pub mod record;
 pub mod session;
 pub mod wire;
@@ -21,7 +22,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-pub use self::command::{QuietRequest, RunningCommand};
+pub use self::command::{QuietRequest, RunningCommand, TestCase, TestStatus};
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Pick, Point, Target};
@@ -51,6 +52,11 @@ pub type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub trait Cluster: Send + Sync {
     /// Time since the cluster was started.
     fn now(&self) -> Duration;
+
+    /// Whether that time is real.
+    fn is_real_time(&self) -> bool {
+        false
+    }
 
     /// Returns the next index in the total order of all events of the run.
     fn stamp(&self) -> u64;

@@ -31,7 +31,7 @@ use crate::workload::limits::PROGRESS;
 pub enum Outcome {
     /// Enough was tested, and nothing is violated.
     Pass,
-    /// Something is violated that the system does not promise, or that the scenario expects.
+    /// Something is violated that the system does not promise, or that is listed as known.
     #[strum(serialize = "KNOWN FAILURE")]
     KnownFailure,
     /// Too little was tested, or a check that must hold has no verdict.
@@ -169,17 +169,31 @@ impl<'a> Judge<'a> {
     /// The outcome of a run that has only this symptom.
     #[must_use]
     pub fn symptom(self, symptom: &Symptom) -> Outcome {
-        if self.sought == Some(Sought::Recorded(&symptom.name())) {
+        if matches!(self.sought, Some(Sought::Recorded(name)) if symptom.has_name(name)) {
             return Outcome::Fail;
         }
 
-        match symptom {
-            Symptom::Violated(check) => self.violation(*check),
+        let outcome = match symptom {
+            Symptom::Violated(check, _) => self.violation(*check),
             Symptom::Asserted(_) => self.violation(Check::ASSERTIONS),
             Symptom::Unknown(check) if self.must_hold(*check) => Outcome::Inconclusive,
             Symptom::Unknown(_) => Outcome::Pass,
-            Symptom::Failed(failure) => self.failure(failure),
+            Symptom::Failed(failure) => self.new_failure(failure),
+        };
+        if outcome == Outcome::Fail && self.is_known(symptom) {
+            Outcome::KnownFailure
+        } else {
+            outcome
         }
+    }
+
+    /// Whether the scenario, the system or one of its services lists a symptom as known.
+    #[must_use]
+    pub fn is_known(self, symptom: &Symptom) -> bool {
+        let files = self.scenario.topology().scopes();
+        let of_systems = files.iter().flat_map(|scope| &scope.variant.known_failures);
+        let mut all = of_systems.chain(&self.scenario.known_failures);
+        self.sought != Some(Sought::AnyViolation) && all.any(|known| symptom.is_named_by(known))
     }
 
     fn violation(self, check: Check) -> Outcome {
@@ -193,6 +207,10 @@ impl<'a> Judge<'a> {
     /// The outcome of a run that has only this failure.
     #[must_use]
     pub fn failure(self, failure: &Failure) -> Outcome {
+        self.symptom(&Symptom::Failed(failure.clone()))
+    }
+
+    fn new_failure(self, failure: &Failure) -> Outcome {
         use Failure::{BadWorkload, Broken, FaultFailed, Interrupted, NeedsRealTime, NotReady};
 
         // Even our own scenario may be vacuous once it is shrunk, and runs with another seed.
@@ -234,8 +252,10 @@ impl<'a> Judge<'a> {
         if self.lacks_violation(check, runs) {
             return Outcome::Fail;
         }
-        let own = [Symptom::Violated(check), Symptom::Unknown(check)];
-        self.symptoms(self.symptoms_of_batch(runs).filter(|symptom| own.contains(symptom))).outcome
+        let is_own = |symptom: &Symptom| {
+            !matches!(symptom, Symptom::Failed(_)) && symptom.kind() == check.name()
+        };
+        self.symptoms(self.symptoms_of_batch(runs).filter(is_own)).outcome
     }
 
     /// Judges a replay. If a recorded failure does not recur, one seed does not show a fix.

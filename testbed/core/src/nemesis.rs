@@ -261,7 +261,7 @@ impl Nemesis {
 
     /// Heals all faults, and skips those that are due within some time from then on.
     pub(crate) async fn keep_quiet(&self, length: Duration) {
-        let give_up_at = self.record.now() + self.plan.scenario.workload.recovery_timeout;
+        let give_up_at = self.record.now() + self.plan.scenario.workload.usual_recovery();
         loop {
             self.record.keep_quiet(length + POLL_INTERVAL);
             sleep(POLL_INTERVAL).await;
@@ -292,7 +292,7 @@ impl Nemesis {
 
         // A loss needs no workload, since the final reads test it.
         let latest = if scheduled.is_loss() {
-            workload.duration.max(scheduled.due() + workload.recovery_timeout)
+            workload.duration.max(scheduled.due() + workload.usual_recovery())
         } else {
             workload.duration
         };

@@ -30,6 +30,8 @@ pub enum Cache {
     Setup,
     /// The flags of the findings that the user has written.
     Findings,
+    /// What the first runs of a system have shown.
+    Survey,
 }
 
 impl Cache {
@@ -43,6 +45,7 @@ impl Cache {
         Some(caches.join(match self {
             Self::Setup => "splitbrain/setup",
             Self::Findings => "splitbrain/findings",
+            Self::Survey => "splitbrain/survey",
         }))
     }
 }

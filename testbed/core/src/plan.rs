@@ -18,6 +18,8 @@ pub struct Plan {
     pub seed: u64,
     /// Where the run departs from that of its seed. Only programs in virtual time follow it.
     pub fork: Option<Fork>,
+    /// Whether the run only measures a failover, and ends as soon as the system serves again.
+    pub ends_at_failover: bool,
 }
 
 /// Where and how a run departs from that of its seed.
@@ -46,7 +48,7 @@ impl Plan {
     /// The run of a scenario with a seed.
     #[must_use]
     pub fn new(scenario: impl Into<Arc<Scenario>>, seed: u64) -> Self {
-        Self { scenario: scenario.into(), seed, fork: None }
+        Self { scenario: scenario.into(), seed, fork: None, ends_at_failover: false }
     }
 
     /// What the wall clocks show when a run in virtual time begins.

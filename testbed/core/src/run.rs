@@ -19,6 +19,8 @@ pub mod commands;
 pub mod cost;
 pub mod effect;
 mod ending;
+mod lateness;
+mod majority;
 mod progress;
 mod promises;
 mod quiet;
@@ -40,15 +42,15 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use self::commands::Commands;
-pub use self::ending::Ending;
 use self::ending::FinalPhase;
+pub use self::ending::{Ending, FAILED_OVER};
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
-use crate::cluster::{Cluster, Endpoint};
+use crate::cluster::{Cluster, Endpoint, TestCase};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
 use crate::plan::Plan;
-use crate::run::result::{Failure, RunResult};
+use crate::run::result::{Failure, RunResult, Shortfall};
 use crate::workload::{Client, Operations, WorkloadKind};
 
 /// A run in progress.
@@ -68,8 +70,12 @@ pub struct Run {
     counts: Option<Counts>,
     /// Hosts that may stop, because their data is damaged.
     damaged: BTreeSet<Endpoint>,
+    /// The tests that the commands have reported.
+    tests: Vec<TestCase>,
     /// Faults that began late.
     notes: Vec<String>,
+    /// What is known about data that the final reads lack.
+    shortfall: Mutex<Option<Shortfall>>,
 }
 
 impl Run {
@@ -85,8 +91,10 @@ impl Run {
             ready: BTreeMap::new(),
             watchers: Arc::default(),
             counts: None,
+            tests: Vec::new(),
             damaged: BTreeSet::new(),
             notes: Vec::new(),
+            shortfall: Mutex::default(),
         }
     }
 
@@ -157,6 +165,7 @@ impl Run {
             WorkloadKind::Command(command) => {
                 let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
                 commands.drive(command, self.plan.seed).await;
+                self.tests = commands.take_tests();
                 self.failures.extend(commands.finish().await);
             }
         }
@@ -222,6 +231,7 @@ impl Run {
             cluster: &*self.cluster,
             ending,
             damaged: &self.damaged,
+            shortfall: &self.shortfall,
         };
         let watchers = std::mem::take(&mut *self.watchers.lock());
         let mut failures = phase.run(watchers).await;
@@ -277,6 +287,9 @@ impl Run {
 
         RunResult {
             notes: self.notes,
+            shortfall: self.shortfall.into_inner(),
+            waited: self.record.patience.longest_wait(),
+            tests: self.tests,
             history,
             events,
             messages: self.record.align(messages),

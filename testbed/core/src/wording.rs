@@ -335,6 +335,13 @@ fn ordinal(number: u32) -> String {
     }
 }
 
+/// Tells that the times of a scenario are not those of its file.
+#[must_use]
+pub fn note_on_pace(scenario: &Scenario) -> Option<String> {
+    let pace = scenario.workload.pace;
+    (pace > 1).then(|| format!("the system fails over slowly, so the run is {pace} times as long"))
+}
+
 /// What to say of a failure with a loss, if the user has never claimed to survive one.
 pub fn hint_of_loss(scenario: &Scenario) -> Option<&'static str> {
     let has_loss = scenario.faults.iter().any(ScheduledFault::is_loss);

@@ -357,7 +357,7 @@ impl WorkloadKind {
     }
 
     /// Whether it is the user's. Only the user then knows which operations may fail.
-    pub(crate) fn is_custom(&self) -> bool {
+    pub fn is_custom(&self) -> bool {
         self.as_builtin().is_none()
     }
 
@@ -428,7 +428,7 @@ impl WorkloadKind {
     }
 
     /// Whether a run ends with probes and final reads.
-    pub(crate) fn has_final_reads(&self) -> bool {
+    pub fn has_final_reads(&self) -> bool {
         self.definition().is_some_and(Definition::has_final_reads)
     }
 

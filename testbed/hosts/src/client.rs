@@ -9,12 +9,10 @@ use std::sync::{Arc, OnceLock};
 
 use clients::{Config, Options};
 use testbed::cluster::Endpoint;
-use testbed::run::result::Failure;
-use testbed::spec::scenario::Scenario;
 use testbed::workload::Client;
 
 use self::http::{HttpClient, Ledger};
-pub(crate) use self::http::{address as http_address, rehearse};
+pub(crate) use self::http::{Mapping, address as http_address, rehearse};
 use self::process::{ClientProcess, Source};
 pub(crate) use self::questions::{NoAnswer, ProbeClients, ask_once};
 use crate::host::Hosts;
@@ -25,7 +23,7 @@ use crate::host::layout::Layout;
 pub(crate) struct Alarm {
     reason: Arc<OnceLock<String>>,
     /// The evidence on the mapping of the HTTP client.
-    http: Arc<Ledger>,
+    pub(crate) http: Arc<Ledger>,
 }
 
 impl Alarm {
@@ -36,11 +34,6 @@ impl Alarm {
 
     pub(crate) fn reason(&self) -> Option<String> {
         self.reason.get().cloned()
-    }
-
-    /// Why no verdict may follow from a run, if its HTTP requests do not fit the server.
-    pub(crate) fn wrong_mapping(&self, scenario: &Scenario, is_complete: bool) -> Option<Failure> {
-        self.http.failure(scenario, is_complete)
     }
 }
 

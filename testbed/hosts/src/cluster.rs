@@ -261,6 +261,10 @@ impl Cluster for ServerCluster {
         self.clock.now()
     }
 
+    fn is_real_time(&self) -> bool {
+        !self.hosts.is_virtual()
+    }
+
     fn stamp(&self) -> u64 {
         self.clock.stamp()
     }
@@ -319,6 +323,7 @@ impl Cluster for ServerCluster {
     }
 
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.alarm.http.note_fault();
         self.change(fault, true).await
     }
 
@@ -350,6 +355,7 @@ impl Cluster for ServerCluster {
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
+        self.alarm.http.note_fault();
         let began = self.now();
         let mut done = match self.disks() {
             Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),

@@ -96,6 +96,11 @@ pub(crate) trait Hosts: Send + Sync {
         self.hardware().map(|hardware| hardware.disks().changed_outside(host)).unwrap_or_default()
     }
 
+    /// Number of packets that the machine of the clients has sent, if the backend counts them.
+    fn packets_of_clients(&self) -> Option<u64> {
+        None
+    }
+
     /// Sends `SIGTERM`, `SIGSTOP` or `SIGCONT` to all processes of a host.
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error>;
 

@@ -17,6 +17,7 @@ use testbed::run::runner::{Batch, check_not_aborted, run_plan};
 use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
 
+use crate::aborted;
 use crate::planner::Planner;
 use crate::pool;
 use crate::second_run;
@@ -128,6 +129,8 @@ fn run_and_keep(
     });
 
     if let Err(error) = kept {
+        let keep_logs = || aborted::keep(backend, config.out.as_ref()?, plan, &report, &result);
+        let error = aborted::with_logs(error, keep_logs);
         result.discard_data();
         if !matches!(error, Error::Unwritable { .. })
             || !judge(batch, &report).outcome.outweighs_error()

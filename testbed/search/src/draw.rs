@@ -144,7 +144,7 @@ fn faults(
         return Vec::new();
     }
 
-    let survey = survey.of_services.get(&target).unwrap_or(survey);
+    let survey = survey.of(target);
 
     let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
     generator.disk_faults = repertoire.disk_faults_at(scenario, target);

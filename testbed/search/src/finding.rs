@@ -94,6 +94,17 @@ impl Finding {
         }
     }
 
+    /// The failure without its kind. For a violation, that is the name of the check.
+    #[must_use]
+    pub fn check(&self) -> &str {
+        self.what.split_once(": ").map_or(&self.what, |(check, _)| check)
+    }
+
+    /// The test or the program that has failed, if the failure is that of a command.
+    pub(crate) fn test_name(&self) -> Option<&str> {
+        self.what.strip_suffix(" fails")
+    }
+
     /// Name of the finding's directory. It is unique for each run.
     #[must_use]
     pub fn dir_name(&self) -> String {
@@ -149,6 +160,9 @@ pub struct Test {
     pub disk_model: Option<DiskModel>,
     /// The `log_failures` of the system file, if the recorded run has violated `assertions`.
     pub log_failures: Vec<String>,
+    /// The ids of the cases of a command's test that have failed, if its runner has named them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_cases: Vec<String>,
 }
 
 impl Test {

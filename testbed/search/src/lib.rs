@@ -9,11 +9,14 @@
 //!
 //! This crate is internal, and any release may change it. Programs use the crate `splitbrain`.
 
+mod aborted;
 pub mod batch;
 pub mod bisect;
 pub mod draw;
 pub mod finding;
 pub mod fit;
+mod observer;
+mod pace;
 pub mod planner;
 pub mod pool;
 pub mod rate;

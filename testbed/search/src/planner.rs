@@ -1,12 +1,14 @@
 //! Turns a scenario file and a seed into a plan.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
 
 use crate::draw::{self, periodic};
+use crate::pace;
 use crate::repertoire::Repertoire;
 use crate::survey::Survey;
 
@@ -15,6 +17,7 @@ pub struct Planner<'a> {
     pub(crate) backend: &'a dyn Backend,
     pub(crate) file: &'a ScenarioFile,
     pub(crate) repertoire: Repertoire,
+    failover: OnceLock<Option<Duration>>,
     survey: OnceLock<Survey>,
 }
 
@@ -22,7 +25,8 @@ impl<'a> Planner<'a> {
     /// Creates a planner. It runs nothing until a plan needs the survey.
     #[must_use]
     pub fn new(backend: &'a dyn Backend, file: &'a ScenarioFile) -> Self {
-        Self { backend, file, repertoire: Repertoire::new(backend, file), survey: OnceLock::new() }
+        let repertoire = Repertoire::new(backend, file);
+        Self { backend, file, repertoire, failover: OnceLock::new(), survey: OnceLock::new() }
     }
 
     /// The plan of a seed. The first call may survey the system.
@@ -49,7 +53,17 @@ impl<'a> Planner<'a> {
                 None => draw::random(settled, &self.repertoire, survey, seed),
             },
         };
-        Plan::new(scenario, seed)
+        Plan::new(pace::stretched(scenario, self.pace()), seed)
+    }
+
+    /// The time that a failover takes, as far as the survey has measured it.
+    pub(crate) fn failover(&self) -> Option<Duration> {
+        *self.failover.get()?
+    }
+
+    /// The factor by which its plans are stretched.
+    pub(crate) fn pace(&self) -> u32 {
+        pace::factor(&self.file.scenario, self.failover())
     }
 
     /// The names of the faults that `random` may draw, as `tolerates` has them.
@@ -61,8 +75,12 @@ impl<'a> Planner<'a> {
     /// Surveys the system, unless that has been done. `None` if no generator would use the result.
     pub(crate) fn survey(&self) -> Option<&Survey> {
         let scenario = &self.file.scenario;
+        if pace::applies_to(self.file) {
+            self.failover.get_or_init(|| pace::failover(self.backend, scenario));
+        }
+
         let is_used = self.file.random().is_some() && scenario.sut.hooks.generator().is_none();
-        let take = || Survey::take(self.backend, scenario, &self.repertoire);
+        let take = || Survey::take(self.backend, scenario, &self.repertoire, self.failover());
         is_used.then(|| self.survey.get_or_init(take))
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use testbed::cluster::{TestCase, TestStatus};
 use testbed::error::Error;
 use testbed::judge::{Judge, Judgement, Outcome, Sought};
 use testbed::plan::Plan;
@@ -53,6 +54,8 @@ pub struct TestResult {
     pub uncounted: BTreeMap<String, usize>,
     /// What the programs have read in the last recorded run that passed, in virtual time.
     pub inputs: Option<Inputs>,
+    /// Whether nothing shows that the failed test of a command has run again.
+    pub is_blind: bool,
     /// The first run that has failed.
     pub failure: Option<Box<FailedRun>>,
 }
@@ -72,7 +75,10 @@ pub struct FailedRun {
 }
 
 enum SeedResult {
-    Passed(Option<Inputs>),
+    Passed {
+        inputs: Option<Inputs>,
+        is_blind: bool,
+    },
     /// It has tested too little, for this reason.
     Uncounted(String),
     Failed(Box<FailedRun>),
@@ -99,7 +105,7 @@ impl Regression<'_> {
             let (judgement, result) = self.run_one(scenario, scenario.seed.unwrap_or(0))?;
             test.runs.push(judgement);
             match result {
-                SeedResult::Passed(inputs) => test.inputs = inputs,
+                SeedResult::Passed { inputs, .. } => test.inputs = inputs,
                 SeedResult::Uncounted(_) => {}
                 SeedResult::Failed(run) => return Ok(TestResult { failure: Some(run), ..test }),
             }
@@ -132,7 +138,10 @@ impl Regression<'_> {
             let (judgement, result) = result?;
             test.runs.push(judgement);
             match result {
-                SeedResult::Passed(_) => test.passes += 1,
+                SeedResult::Passed { is_blind, .. } => {
+                    test.passes += 1;
+                    test.is_blind |= is_blind;
+                }
                 SeedResult::Uncounted(why) => *test.uncounted.entry(why).or_default() += 1,
                 SeedResult::Failed(run) => {
                     test.failure = Some(run);
@@ -158,9 +167,14 @@ impl Regression<'_> {
         let first_cause = || judge.causes(&report).remove(0);
 
         let seed_result = match judgement.outcome {
-            Outcome::Pass | Outcome::KnownFailure => self
-                .gap(scenario, &report, &result)
-                .map_or(SeedResult::Passed(result.inputs), SeedResult::Uncounted),
+            Outcome::Pass | Outcome::KnownFailure => match self.gap(scenario, &report, &result) {
+                Some(why) => SeedResult::Uncounted(why),
+                None => {
+                    let is_blind = scenario.command().is_some()
+                        && self.has_test_passed(&result.tests).is_none();
+                    SeedResult::Passed { inputs: result.inputs, is_blind }
+                }
+            },
             Outcome::Inconclusive | Outcome::Error => {
                 check_set_up(scenario, &report)?;
                 SeedResult::Uncounted(first_cause().name())
@@ -176,6 +190,23 @@ impl Regression<'_> {
         Ok((judgement, seed_result))
     }
 
+    /// Whether the failed test of the finding is among those that have passed. `None` if the runner
+    /// does not list them, or if no single test has failed.
+    fn has_test_passed(&self, reported: &[TestCase]) -> Option<bool> {
+        let Manifest { finding, test, .. } = self.manifest;
+        let name = finding.test_name()?;
+        let own = Vec::from_iter(reported.iter().filter(|case| case.name == name));
+        let has_passed = |case: &&TestCase| case.status == TestStatus::Passed;
+
+        if test.failed_cases.is_empty() {
+            return (!own.is_empty()).then(|| own.iter().any(has_passed));
+        }
+
+        let is_listed = reported.iter().any(|case| case.status != TestStatus::Failed);
+        let is_mended = |id: &String| own.iter().filter(|case| case.id == *id).any(has_passed);
+        is_listed.then(|| test.failed_cases.iter().all(is_mended))
+    }
+
     /// Why a run that has passed could not have shown the bug, if that is so.
     fn gap(&self, scenario: &Scenario, report: &SeedReport, result: &RunResult) -> Option<String> {
         let Manifest { finding, test, .. } = self.manifest;
@@ -186,9 +217,16 @@ impl Regression<'_> {
             return Some("no operation succeeded".to_owned());
         }
 
+        if self.has_test_passed(&result.tests) == Some(false) {
+            return Some(format!("the test {} has not run", finding.test_name()?));
+        }
+        if let Some(known) = report.failures.iter().find(|failure| failure.crash().is_some()) {
+            return Some(format!("a known failure has ended the run: {}", known.name()));
+        }
+
         // A flag or the system file may have replaced the check. A fixed program need not reach any
         // assertion, though.
-        if let Ok(check) = scenario.workload.kind.check(&finding.what)
+        if let Ok(check) = scenario.workload.kind.check(finding.check())
             && check != Check::ASSERTIONS
             && !report.verdict(check).is_some_and(checker::Verdict::holds)
         {

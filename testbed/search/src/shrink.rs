@@ -306,7 +306,7 @@ impl Shrinker<'_> {
     /// Whether the symptom is a bug in scenarios with other faults, too. The simulator's faults
     /// belong together, enough faults make any system miss a limit, and a command has its own pace.
     fn may_start_afresh(&self) -> bool {
-        let is_limit = matches!(self.symptom, Symptom::Violated(check) if check.is_limit());
+        let is_limit = matches!(self.symptom, Symptom::Violated(check, _) if check.is_limit());
         !self.best.profile().is_built_in && !is_limit && self.best.command().is_none()
     }
 
@@ -441,7 +441,7 @@ fn is_side_effect(check: Check, symptom: &Symptom) -> bool {
 
     match symptom {
         // If one check excuses the other, one fix ends both violations.
-        Symptom::Violated(violated) => *violated != check && !violated.excuses(check),
+        Symptom::Violated(violated, _) => *violated != check && !violated.excuses(check),
         Symptom::Unknown(unknown) => *unknown != check,
         Symptom::Asserted(_) | Symptom::Failed(_) => true,
     }

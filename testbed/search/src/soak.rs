@@ -38,9 +38,9 @@ use testbed::judge::Outcome;
 use testbed::plan::Plan;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, SeedReport};
+use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
-use testbed::spec::scenario::{Scenario, ScenarioFile};
+use testbed::spec::scenario::ScenarioFile;
 
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
@@ -51,10 +51,14 @@ pub use self::report::{interim_report, merged_report, report};
 pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
+use crate::aborted;
 use crate::pool;
 
 /// Time between two saves of the tally.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Number of runs with a broken set-up that end a soak, if they are most of its runs.
+const ERRORS_MAX: u64 = 10;
 
 /// Scenarios, seeds and limits of a soak.
 #[derive(Clone, Debug)]
@@ -152,8 +156,8 @@ impl Control for Unattended {
 /// Runs trials until `control` ends the soak or no trial is left, and adds them to a tally.
 ///
 /// # Errors
-/// If the directory has another version or cannot be written, or the system does not start. After a
-/// failure, such an error is in the tally instead.
+/// If the directory has another version or cannot be written, or the system does not start. After
+/// the first run, such an error is in the tally instead.
 pub fn soak(
     backend: &dyn Backend,
     config: &Config,
@@ -215,7 +219,7 @@ fn finish(
     let unsaved = dir::save(config, &tally).err();
     tally.error = tally.error.or(unsaved.as_ref().map(ToString::to_string));
     match error.or(unsaved) {
-        Some(error) if !tally.counts().judge().outcome.outweighs_error() => {
+        Some(error) if tally.runs == 0 && !tally.counts().judge().outcome.outweighs_error() => {
             control.saved(&tally);
             Err(error)
         }
@@ -237,17 +241,15 @@ struct Soak<'a> {
 impl Soak<'_> {
     fn run(&self, trial: &Trial) -> Result<(), Error> {
         let (report, result) = run_plan(self.backend, &trial.plan);
-        let is_fatal =
-            |failure: &_| matches!(failure, Failure::Interrupted | Failure::BadWorkload { .. });
-        if report.failures.iter().any(is_fatal) {
-            return check_not_aborted(&report);
+        if report.failures.contains(&Failure::Interrupted) {
+            return Err(Error::Interrupted);
         }
 
-        // A system that does not start ends the soak only in the first run, and later just
+        // A set-up that does not work ends the soak only in the first run, and later just
         // one trial. With crash points, the first run was the one that listed them.
         let has_points = self.tally.lock().crash_points > 0;
         if !has_points && self.tally.lock().runs_like(&trial.plan.scenario) == 0 {
-            check_works(&trial.plan.scenario, &report)?;
+            check_works(self.backend, self.config, &trial.plan, &report, &result)?;
         }
 
         let Self { backend, config, control, tally, .. } = self;
@@ -255,7 +257,7 @@ impl Soak<'_> {
         let judge = config.judge(&trial.plan.scenario, &report);
         match judge.run(&report).outcome {
             Outcome::Pass | Outcome::KnownFailure => triage.try_stricter_models(&result)?,
-            Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report)?,
+            Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report, &result)?,
             Outcome::Fail => triage.keep(&report, &result)?,
         }
 
@@ -268,6 +270,14 @@ impl Soak<'_> {
         }
         control.progress(&tally);
 
+        // A set-up that breaks for good would otherwise fill the disk with its logs.
+        let errors = tally.inconclusive.values().filter(|runs| runs.is_error);
+        let errors: u64 = errors.map(|runs| runs.count).sum();
+        if errors >= ERRORS_MAX && 2 * errors > tally.runs {
+            check_not_aborted(&report)?;
+            check_started(&trial.plan.scenario, &report)?;
+        }
+
         let mut saved_at = self.saved_at.lock();
         if control.elapsed() >= *saved_at + SAVE_INTERVAL {
             *saved_at = control.elapsed();
@@ -279,9 +289,16 @@ impl Soak<'_> {
 }
 
 /// Fails if a first run shows that the system is not set up right.
-fn check_works(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
-    check_not_aborted(report)?;
-    check_started(scenario, report)
+fn check_works(
+    backend: &dyn Backend,
+    config: &Config,
+    plan: &Plan,
+    report: &SeedReport,
+    result: &RunResult,
+) -> Result<(), Error> {
+    let keep_logs = || aborted::keep(backend, &config.out, plan, report, result);
+    let works = check_not_aborted(report).and_then(|()| check_started(&plan.scenario, report));
+    works.map_err(|error| aborted::with_logs(error, keep_logs))
 }
 
 #[cfg(test)]
@@ -311,7 +328,7 @@ mod tests {
         assert_eq!(saved_outcome(), Outcome::Pass);
 
         let broken = Error::BadWorkload { seed: 1, why: "the generator has failed".to_owned() };
-        assert!(finish(&config, control, good_runs, Some(broken)).is_err());
+        assert!(finish(&config, control, good_runs, Some(broken)).is_ok());
         assert_eq!(saved_outcome(), Outcome::Error);
     }
 }

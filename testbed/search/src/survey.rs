@@ -14,10 +14,10 @@ mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::thread;
 use std::time::Duration;
 
 use checker::{Event, EventKind};
+use serde::{Deserialize, Serialize};
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
 use testbed::plan::Plan;
@@ -29,6 +29,8 @@ use testbed::spec::scenario::{
 
 pub use self::command::Baseline;
 pub use self::steps::Step;
+use crate::observer::Observer;
+use crate::pace::{self, DEADLINE, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
@@ -41,20 +43,14 @@ const OUTAGE: Duration = Duration::from_secs(5);
 /// A reaction that comes sooner follows from a closed connection, not from a timeout.
 const TIMEOUT_MIN: Duration = Duration::from_millis(50);
 
-/// A client with a longer deadline would measure that, and not the system.
-const DEADLINE: Duration = Duration::from_millis(500);
-
 /// A time at which the system has started, and no fault has come.
 const STEADY: Range<Duration> = Duration::from_millis(1_500)..CALM;
 
 /// The time in which an application shows its steps. Before it, pools open their connections.
 const STEPS: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(6);
 
-/// Number of nodes that fail in turn, if it is unknown which one leads.
-const VICTIMS_MAX: usize = 3;
-
-/// What is known about a system from watching it.
-#[derive(Clone, Debug, Default, PartialEq)]
+/// What is known about a system from watching it. Its times are divided by the pace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Survey {
     /// The time from the start of the workload to its first acknowledged write.
     pub warm_up: Duration,
@@ -73,10 +69,12 @@ pub struct Survey {
     /// The requests between the machines of an application.
     pub steps: Vec<Step>,
     /// The same for each service. The calls above are those of the nodes.
-    pub of_services: BTreeMap<Target, Self>,
+    pub of_services: Vec<(Target, Self)>,
     /// If the workload is a command, only this is known.
+    #[serde(skip)]
     pub of_command: Baseline,
     /// The same for test templates, by the load of a timeline.
+    #[serde(skip)]
     pub of_templates: BTreeMap<String, Baseline>,
 }
 
@@ -87,35 +85,55 @@ impl Survey {
         Self { warm_up: Duration::from_secs(1), ..Self::default() }
     }
 
-    /// Watches a first run. Whatever goes wrong in it only leaves less known. The runs that follow
-    /// report it.
+    /// The part about a service, or else that about the nodes.
+    pub(crate) fn of(&self, target: Target) -> &Self {
+        let of_service = self.of_services.iter().find(|(service, _)| *service == target);
+        of_service.map_or(self, |(_, survey)| survey)
+    }
+
+    /// Watches a first run of a system whose failover takes this time.
     pub(crate) fn take(
         backend: &dyn Backend,
         scenario: &Scenario,
         repertoire: &Repertoire,
+        failover: Option<Duration>,
     ) -> Self {
         if scenario.command().is_some() {
             return command::survey(backend, scenario);
         }
 
+        let pace = pace::factor(scenario, failover);
         let first = first_scenario(scenario, repertoire);
-        let result = run_aside(backend, &Plan::new(first.clone(), 0));
+        let plan = Plan::new(pace::stretched(first.clone(), pace), 0);
+        let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
+            let result = at_usual_pace(observer.run(&plan), pace);
+            let of_service = |service| (service, observe(&first, &result, service));
+            Self {
+                steps: steps::find(scenario, &result.wire, &(STEPS.start..STEPS.end * pace)),
+                of_services: victims::services(scenario).map(of_service).collect(),
+                ..observe(&first, &result, Target::ALL)
+            }
+        });
 
-        let of_services =
-            victims::services(scenario).map(|service| (service, observe(&first, &result, service)));
-        Self {
-            steps: steps::find(scenario, &result.wire, &STEPS),
-            of_services: of_services.collect(),
-            ..observe(&first, &result, Target::ALL)
+        // Faults that last as long as some minor timeout would never cause a failover.
+        if let Some(failover) = failover.map(|time| (time / pace).max(TIMEOUT_MIN))
+            && (pace > 1 || survey.timeouts.iter().all(|timeout| *timeout < failover / 2))
+        {
+            survey.timeouts.retain(|timeout| *timeout >= failover / 2);
+            survey.timeouts.push(failover);
         }
+        survey
     }
 }
 
-fn run_aside(backend: &dyn Backend, plan: &Plan) -> RunResult {
-    // A backend needs a new thread for each run.
-    let result = thread::scope(|scope| scope.spawn(|| backend.run_aside(plan)).join());
-    let result = result.unwrap_or_default();
-    result.discard_data();
+/// Undoes the stretching of a run, for the times that a survey looks at.
+fn at_usual_pace(mut result: RunResult, pace: u32) -> RunResult {
+    for event in &mut result.history {
+        event.time /= u64::from(pace);
+    }
+    for call in &mut result.calls.made {
+        call.time /= pace;
+    }
     result
 }
 
@@ -162,6 +180,8 @@ fn first_scenario(scenario: &Scenario, repertoire: &Repertoire) -> Scenario {
 
     first.workload.duration = at;
     first.workload.deadline = DEADLINE;
+    // Nobody asks for its verdict, so it need not be patient.
+    first.workload.recovery_timeout = Some(first.workload.usual_recovery().min(10 * CALM));
     first
 }
 

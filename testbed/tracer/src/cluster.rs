@@ -4,7 +4,7 @@ mod copies;
 mod crashes;
 mod passed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +41,12 @@ pub(crate) struct Cluster {
     pub(crate) opened: BTreeSet<PathBuf>,
     /// The denied calls that programs have done without, each with the name of the program.
     pub(crate) dispensable: BTreeSet<(String, Sysno)>,
+    /// The calls that were denied to the programs that have been removed.
+    pub(crate) denied: BTreeSet<String>,
+    /// Whether an overlay has refused to change a file of another user or group.
+    pub(crate) has_met_foreign_file: bool,
+    /// The instruction of the last crash on each machine, as a file and an offset.
+    pub(crate) crash_places: BTreeMap<usize, String>,
     /// All paths of all calls, if they are recorded.
     pub(crate) footprint: Option<Paths>,
     /// What the running program has done that may concern the others.

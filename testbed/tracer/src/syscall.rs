@@ -97,9 +97,7 @@ pub(crate) fn handle(
         Rule::Fail(errno) => Err((*errno).into()),
         Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
     };
-    if is_refused_by_overlay(id, &handled) {
-        handled = unsupported("changes a file that has another user or group than yours");
-    }
+    call.cluster.has_met_foreign_file |= is_refused_by_overlay(id, &handled);
     record(&mut call, rule, &handled);
     follow_denial(&mut call, rule, &handled);
     if let Some(hook) = &hook {
@@ -113,8 +111,7 @@ pub(crate) fn handle(
     }
 }
 
-/// Whether an overlay could not copy a file, because its owner has no id in the namespace. The
-/// program is not to blame for what would follow from that error.
+/// Whether an overlay could not copy a file, because its owner has no id in the namespace.
 fn is_refused_by_overlay(id: u64, handled: &Handled) -> bool {
     matches!(handled, Err(Failure::Errno(Errno::EOVERFLOW)))
         && Sysno::new(id as usize).is_some_and(paths::is_recorded)

@@ -165,6 +165,9 @@ impl Tracer {
             copies: Copies::default(),
             opened: BTreeSet::new(),
             dispensable: BTreeSet::new(),
+            denied: BTreeSet::new(),
+            has_met_foreign_file: false,
+            crash_places: BTreeMap::new(),
             footprint: config.records_footprint.then(Paths::default),
             notices: BTreeSet::new(),
             has_used_kernel: false,
@@ -501,7 +504,27 @@ impl Tracer {
     /// Kills a program, and forgets it.
     pub fn remove(&mut self, tracee: TraceeId) {
         self.kill(tracee);
-        self.jobs.remove(&tracee);
+        if let Some(mut job) = self.jobs.remove(&tracee) {
+            self.cluster.denied.append(&mut job.tracee.denied);
+        }
+    }
+
+    /// Whether a program could not change a file, because its user or group has no id in the root.
+    pub fn has_met_foreign_file(&self) -> bool {
+        self.cluster.has_met_foreign_file
+    }
+
+    /// The system calls that were denied to any program so far.
+    pub fn all_denied(&self) -> BTreeSet<String> {
+        let of_present = self.jobs.values().flat_map(|job| &job.tracee.denied);
+        of_present.chain(&self.cluster.denied).cloned().collect()
+    }
+
+    /// The name of each machine on which an instruction has crashed a process, with the file and
+    /// the offset of the last such instruction.
+    pub fn crash_places(&self) -> impl Iterator<Item = (&str, &str)> {
+        let places = self.cluster.crash_places.iter();
+        places.map(|(machine, place)| (&*self.cluster.machines[*machine].name, &**place))
     }
 
     /// The machine with this index in [`Config::machines`].

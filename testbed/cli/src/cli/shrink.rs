@@ -81,7 +81,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let check = |name: &str| scenario.workload.kind.check(name);
     let guarantee = match &flags.guarantee {
         Some(name) => Some(check(name).map_err(|error| Error::Usage(error.to_string()))?),
-        None => earlier.and_then(|saved| check(&saved.manifest.finding.what).ok()),
+        None => earlier.and_then(|saved| check(saved.manifest.finding.check()).ok()),
     };
     if let Some(dir) = flags.out.as_ref().filter(|path| !is_scenario_file(path)) {
         finding::check_replaceable(dir)?;
@@ -103,15 +103,13 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let plan = failing_run(backend, &variants, &seeds, guarantee, &progress);
     let Plan { scenario, seed, .. } = plan.clone();
 
-    // Several tests of a command may fail, and a finding stays with its own.
-    let own_test = earlier.filter(|_| scenario.command().is_some()).and_then(|saved| {
-        Symptom::named(&saved.manifest.finding.what, &run_plan(backend, &plan).0)
-    });
-    let options = Options {
-        symptom: guarantee.map(Symptom::Violated).or(own_test),
-        runs_max: flags.runs,
-        makes_test: true,
+    // A run may have several failures, and a finding stays with its own.
+    let report = || run_plan(backend, &plan).0;
+    let symptom = match guarantee {
+        Some(check) => Some(Symptom::violation(check, &report())),
+        None => earlier.and_then(|saved| Symptom::named(&saved.manifest.finding.what, &report())),
     };
+    let options = Options { symptom, runs_max: flags.runs, makes_test: true };
     let shrunk = shrink(backend, &plan, options, &|state| {
         progress.show(format!("{} runs: {}", state.runs, state.size));
         ControlFlow::Continue(())
@@ -122,7 +120,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     // What was shrunk before has nothing to spare, so a test made from it would not last.
     if let Some(saved) = earlier
         && saved.manifest.test.file == LASTING
-        && saved.manifest.finding.what == shrunk.symptom.name()
+        && shrunk.symptom.has_name(&saved.manifest.finding.what)
     {
         let rate = saved.manifest.test.rate;
         if rate.is_strong(rate.seeds_needed()) {
@@ -214,7 +212,7 @@ fn fails(backend: &dyn Backend, plan: &Plan, guarantee: Option<Check>) -> bool {
 
 fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {
     let what = match symptom {
-        Symptom::Violated(guarantee) => guarantee.name().to_owned(),
+        Symptom::Violated(guarantee, _) => guarantee.name().to_owned(),
         Symptom::Unknown(guarantee) => format!("{guarantee}-unknown"),
         Symptom::Asserted(_) | Symptom::Failed(_) => "failed".to_owned(),
     };

@@ -221,7 +221,7 @@ impl Scorer<'_> {
     ) -> Result<(String, PathBuf), Error> {
         // Every run that is small enough misses a limit.
         let symptom = main_symptom(&file.scenario, report)
-            .filter(|symptom| !matches!(symptom, Symptom::Violated(check) if check.is_limit()));
+            .filter(|symptom| !matches!(symptom, Symptom::Violated(check, _) if check.is_limit()));
 
         let mut text = String::new();
         let mut file = file.clone();

@@ -105,14 +105,9 @@ fn mistakes_are_usage_errors() {
     site.line("run -- no-such-program").explains(2, &[]);
     site.line("run no-faults -s store.toml").explains(2, &[]);
     shell(&site, "", "no-such-program").explains(2, &[]);
-    shell(&site, "", "python3 missing.py").explains(2, &[]);
-    shell(&site, "", "python3 -m unittest").explains(2, &[]);
-    shell(&site, "", "echo not ok 1 - sum").explains(2, &[]);
+    shell(&site, "", "bash -c 'echo > /dev/tcp/192.0.2.1/80'").assert(2, &["outside the run"]);
 
-    for host in ["192.0.2.1", "example.com"] {
-        let script = format!("bash -c 'echo > /dev/tcp/{host}/80'");
-        shell(&site, "", &script).assert(2, &[host, "outside the run"]);
-    }
+    // Text is no evidence of a mistake.
     shell(&site, "", "getent hosts example.com; echo wrong sum; false")
         .fails(&["exit_code"], &["wrong sum"]);
     shell(&site, "", "python3 -c 'import fast'; echo wrong sum; false")
@@ -148,9 +143,11 @@ fn faults_meet_a_short_test() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn race_of_rust_test_gets_a_seed() {
-    let site = example("port_file.rs", "rustc --edition 2021 --test port_file.rs");
+    let build = "sed 's/, write_in_place/, write_and_rename/' port_file.rs > fixed.rs
+                 for name in port_file fixed; do rustc --edition 2021 --test $name.rs; done";
+    let site = example("port_file.rs", build);
     let parts = ["racy fails", "the file has a port"];
-    find_and_fix(&site, "-- ./port_file", &parts, "-- ./port_file fixed");
+    find_and_fix(&site, "-- ./port_file", &parts, "-- ./fixed");
 }
 
 #[test]
@@ -165,9 +162,17 @@ fn race_of_go_test_gets_a_seed() {
 #[test]
 #[ignore = "nightly, needs applications"]
 fn race_of_pytest_gets_a_seed() {
-    let site = example("test_orders.py", "true");
+    let site = example(
+        "test_orders.py",
+        "mkdir .fixed; sed 's/order(Racy)/order(Fixed)/' *.py > .fixed/test_orders.py",
+    );
     let parts = ["test_racy fails", "assert 0 == 1"];
-    find_and_fix(&site, "-- python3 -m pytest", &parts, "-- python3 -m pytest -k fixed");
+    find_and_fix(
+        &site,
+        "-- python3 -m pytest",
+        &parts,
+        "-- python3 -m pytest --rootdir .fixed .fixed",
+    );
 }
 
 #[test]

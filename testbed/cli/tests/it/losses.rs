@@ -72,7 +72,7 @@ fn impossible_losses_are_refused() {
         ("cluster.can_lose = 3", "0 to 2"),
         ("[[fault]]\nat = '1s'\nstop = 'any'\nuntil = 'never'", "only for a kill"),
         ("[[fault]]\nat = '1s'\nkill = 'clients'\nuntil = 'never'", "of nodes"),
-        ("[[fault]]\nat = '9m'\nkill = 'any'\nuntil = 'never'", "recovery_timeout"),
+        ("[[fault]]\nat = '9m'\nkill = 'any'\nuntil = 'never'", "for a recovery"),
     ] {
         let error = sut("etcd").parse("x", "x", &format!("name = 'x'\n{text}")).unwrap_err();
         assert!(error.to_string().contains(why), "{error}");

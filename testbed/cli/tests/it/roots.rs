@@ -235,11 +235,11 @@ fn too_many_files_of_others_are_no_failure_of_the_program() {
         .assert(0, &[]);
     site.line("run --seed 1 -- cat a/z/file").assert(0, &[]);
 
-    let code = if geteuid().is_root() { 2 } else { 0 };
+    let [code, code_of_local] = if geteuid().is_root() { [3, 2] } else { [0, 0] };
     for change in ["tee a/z/file", "rm a/z/file", "mkdir a/z/new", "mv a/z/file ."] {
         site.line(&format!("run --seed 1 -- {change}")).assert(code, &[]);
     }
-    site.line("run no-faults --backend local -- tee a/z/file").assert(code, &[]);
+    site.line("run no-faults --backend local -- tee a/z/file").assert(code_of_local, &[]);
 }
 
 /// Regression: each of these commands failed, although it is correct.

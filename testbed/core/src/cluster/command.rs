@@ -18,8 +18,35 @@ pub trait RunningCommand: Send {
     /// The end of what it has written to stdout and stderr.
     fn output(&self) -> String;
 
+    /// The tests in its JUnit reports. `None` if it has written none.
+    fn junit(&self) -> Option<Vec<TestCase>>;
+
     /// The names for which it has asked DNS in vain, if the backend can tell.
     fn unresolved_names(&self) -> Vec<String>;
+}
+
+/// One test in the report of a test runner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TestCase {
+    /// The name of its failure. The cases of a parametrized test share it.
+    pub name: String,
+    /// What tells it from all others.
+    pub id: String,
+    /// How it has ended.
+    pub status: TestStatus,
+    /// Why it has failed, if the report says so.
+    pub message: String,
+}
+
+/// How a test has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TestStatus {
+    /// It has run, and passed.
+    Passed,
+    /// It has failed, or its set-up has.
+    Failed,
+    /// It has not run, or its result does not count.
+    Skipped,
 }
 
 /// The wish of a command that the faults stop for a while.

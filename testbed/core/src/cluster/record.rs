@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::cluster::messages::Message;
+use crate::cluster::patience::Patience;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::name::Name;
 use crate::spec::scenario::{CountUnit, PartId, Pick, Scenario, Start, Target, Trigger};
@@ -36,6 +37,11 @@ pub struct RunRecorder {
     quiet: Notify,
     /// What the sessions of the workload share.
     pub(crate) shared: Arc<Shared>,
+    /// How long the end of the run waits.
+    pub patience: Arc<Patience>,
+    /// Whether some writes must stay as they are after each fault. If reads may be stale, only the
+    /// final ones can show a loss.
+    preserves_writes: bool,
 }
 
 #[derive(Default)]
@@ -111,6 +117,9 @@ impl RunRecorder {
         );
         let record = Self {
             origin: cluster.now(),
+            patience: Arc::new(Patience::new(&scenario.workload, cluster.is_real_time())),
+            preserves_writes: scenario.variant().events.is_none()
+                && !scenario.promises().has_real_time_order(),
             cluster,
             state: Mutex::new(state),
             early_end: Semaphore::new(0),
@@ -282,6 +291,10 @@ impl RunRecorder {
     pub fn note(&self, node: Option<u64>, kind: NodeEventKind) {
         let time = nanoseconds(self.now());
         let index = self.cluster.stamp();
+
+        if self.preserves_writes && kind.has_name("fault") {
+            self.shared.renamed_keys().retire_last_written();
+        }
 
         self.collect(); // Earlier events of the nodes come first.
         self.state.lock().events.push(NodeEvent {

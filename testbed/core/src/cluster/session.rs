@@ -12,6 +12,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 
+use super::patience::Patience;
 use super::record::{ClientId, RunRecorder};
 use crate::plan::{Omitted, Plan};
 use crate::seed::stream;
@@ -69,6 +70,11 @@ impl Session {
     /// Time since the workload began.
     pub(crate) fn now(&self) -> Duration {
         self.record.now()
+    }
+
+    /// How long the end of the run waits.
+    pub(crate) fn patience(&self) -> Arc<Patience> {
+        self.record.patience.clone()
     }
 
     /// Number of operations of all sessions.

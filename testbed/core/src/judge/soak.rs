@@ -43,6 +43,8 @@ pub struct SoakCounts {
     pub faults: BTreeMap<String, u64>,
     /// Number of runs that have ended without reaching their crash point.
     pub crash_points_missed: u64,
+    /// Whether the faults should have caused failovers, and none was seen.
+    pub lacks_failover: bool,
 }
 
 /// The runs of one workload.
@@ -144,7 +146,11 @@ impl SoakCounts {
 
         let has_none = self.faults.values().all(|count| *count == 0);
         let mut unfired = self.faults.iter().filter(|(_, count)| **count == 0);
-        let (name, _) = unfired.find(|(name, _)| has_none || ESSENTIAL.contains(&name.as_str()))?;
-        Some(format!("the fault {name} has never fired"))
+        if let Some((name, _)) =
+            unfired.find(|(name, _)| has_none || ESSENTIAL.contains(&name.as_str()))
+        {
+            return Some(format!("the fault {name} has never fired"));
+        }
+        self.lacks_failover.then(|| "no fault has led to another leader".to_owned())
     }
 }

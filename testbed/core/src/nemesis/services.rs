@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::targets::ResolvedTargets;
 use super::{FaultResult, Nemesis};
 use crate::cluster::Endpoint;
+use crate::cluster::patience::backoff;
 use crate::units::HumanDuration;
 
 /// The first and the longest delay between two probes. Each probe starts a program.
@@ -29,8 +30,11 @@ impl Nemesis {
 
     async fn wait_for_service(&self, service: Endpoint) -> Option<FaultResult> {
         // Other faults may slow its start down until the workload ends.
-        let timeout = self.plan.scenario.variant().start_timeout();
-        let give_up_at = self.record.now() + self.time_left() + timeout;
+        let system = self.plan.scenario.variant();
+        let default = system.start_timeout().max(self.record.patience.limit);
+        let timeout = system.start_timeout.map_or(default, |stated| stated.0);
+        let began = self.record.now();
+        let give_up_at = began + self.time_left() + timeout;
         let mut delay = RETRY_MIN;
 
         // If another fault kills or pauses the service, the end of that fault resumes the wait.
@@ -54,7 +58,7 @@ impl Nemesis {
             drop(active);
 
             sleep(delay).await;
-            delay = (2 * delay).min(RETRY_MAX);
+            delay = (2 * delay).min(backoff(RETRY_MAX, self.record.now() - began));
         }
         None
     }

@@ -27,12 +27,11 @@ use tokio::time::{sleep, timeout};
 
 use self::output::Output;
 use super::effect;
-use super::result::{Failure, RunResult, SeedReport};
+use super::result::Failure;
 use crate::cluster::record::{ClientId, RunRecorder};
-use crate::cluster::{Cluster, RunningCommand};
+use crate::cluster::{Cluster, RunningCommand, TestCase, TestStatus};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::{Expectation, Scenario};
-use crate::spec::system::Source;
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::templates::short_name;
 use crate::workload::{Check, CommandLine, Completion, Function, Invocation, shell_line};
@@ -46,8 +45,6 @@ const LEAD_IN: Duration = Duration::from_millis(1);
 /// Maximum number of characters of a command in a message.
 const SHOWN_CHARS_MAX: usize = 80;
 
-const NO_TEST: &str = "has run no test; check its arguments";
-
 /// The commands of one run. Several may run at once, each in a session of its own.
 pub(super) struct Commands<'a> {
     scenario: &'a Scenario,
@@ -57,6 +54,7 @@ pub(super) struct Commands<'a> {
     /// Completes when all faults are over.
     faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
     failures: Mutex<Vec<Failure>>,
+    tests: Mutex<Vec<TestCase>>,
     /// The session of each command that was killed. It goes on as a new process of the history.
     kills: Mutex<Vec<u64>>,
 }
@@ -86,6 +84,7 @@ impl<'a> Commands<'a> {
             record: nemesis.record(),
             faults: join_all(results).boxed().shared(),
             failures: Mutex::default(),
+            tests: Mutex::default(),
             kills: Mutex::default(),
         }
     }
@@ -139,7 +138,7 @@ impl<'a> Commands<'a> {
         };
         let completion = match end {
             End::Exited(status) if status.success() => {
-                self.failures.lock().extend(false_pass(words, &Output::new(&command.output())));
+                self.examine_pass(words, &*command);
                 Completion::ok(Value::Null)
             }
             End::Exited(status) => {
@@ -185,6 +184,43 @@ impl<'a> Commands<'a> {
         self.faults.clone().await
     }
 
+    /// Doubts an exit code of 0 that the report of the test runner does not bear out.
+    fn examine_pass(&self, words: &[String], command: &dyn RunningCommand) {
+        let output = Output::new(&command.output());
+        let (tests, failed, has_none) = match command.junit() {
+            Some(tests) => {
+                let failed = output.explain(&tests).into_iter().next();
+                let has_none = tests.iter().all(|test| test.status == TestStatus::Skipped);
+                (tests, failed, has_none)
+            }
+            None => {
+                let tests = output.listed_tests();
+                let has_none = output.counts_no_test(&tests);
+                (tests, None, has_none)
+            }
+        };
+        self.tests.lock().extend(tests);
+
+        let why = match failed {
+            Some(test) => format!(
+                "exits with 0, but reports that {} has failed; let it pass on the result of its \
+                 tests",
+                test.name
+            ),
+            None if has_none => "has run no test, or skipped all; check its arguments, and pass \
+                                 the variables that it needs with --env"
+                .to_owned(),
+            None => return,
+        };
+        let what = format!("{} {why}{}", shown(words), output.end());
+        self.failures.lock().push(Failure::NothingTested { what });
+    }
+
+    /// The tests that the commands have reported.
+    pub(super) fn take_tests(&self) -> Vec<TestCase> {
+        std::mem::take(&mut self.tests.lock())
+    }
+
     /// Records why a command has not passed. One without a status hangs.
     fn report(&self, words: &[String], command: &dyn RunningCommand, status: Option<ExitStatus>) {
         let output = Output::new(&command.output());
@@ -192,7 +228,7 @@ impl<'a> Commands<'a> {
         let mut failures = self.failures.lock();
 
         let unresolved = command.unresolved_names();
-        if let Some(why) = mistake(words, status, &output, &unresolved) {
+        if let Some(why) = mistake(words, status) {
             let what = format!("{shown} {why}{}", output.end());
             return failures.push(Failure::BadWorkload { what });
         }
@@ -216,7 +252,9 @@ impl<'a> Commands<'a> {
             format!(", after a lookup of {}, which is outside the run", printable(name))
         });
         let how = format!("fails{calm} ({} at {time}){lookup}", ending(status));
-        let tests = output.failed_tests();
+        let junit = command.junit();
+        let tests = junit.as_ref().map_or_else(|| output.failed_tests(), |all| output.explain(all));
+        self.tests.lock().extend(junit.unwrap_or_else(|| output.listed_tests()));
         if tests.is_empty() {
             let what = format!("{shown} {how}{}", output.end());
             failures.push(Failure::CommandFailed { test: file_name(&words[0]), what });
@@ -256,67 +294,14 @@ impl<'a> Commands<'a> {
 
 /// Why a command could not test anything, if that is the reason for its failure. The text continues
 /// a sentence about the command.
-fn mistake(
-    words: &[String],
-    status: Option<ExitStatus>,
-    output: &Output,
-    unresolved: &[String],
-) -> Option<String> {
-    if let Some(name) = unresolved.iter().find(|name| output.blames_lookup_of(name)) {
-        return Some(format!(
-            "looks up {}, which is outside the run; leave out the test that needs it, or run what \
-             it needs as one of the [services] of a system",
-            printable(name)
-        ));
-    }
-
+fn mistake(words: &[String], status: Option<ExitStatus>) -> Option<&'static str> {
     let is_pytest = words.iter().any(|word| file_name(word) == "pytest");
-    let why = match status?.code()? {
+    Some(match status?.code()? {
         126 => "needs a program that cannot be run (exit code 126); check its permissions",
         127 => "needs a program that is missing (exit code 127); install it, or correct its name",
-        4 | 5 if is_pytest => NO_TEST,
-        5 if output.reports_no_test() => NO_TEST,
-        _ if output.reports_missing_code() => {
-            "needs a script or a module that is missing; install it, or correct its name"
-        }
+        4 | 5 if is_pytest => "has run no test; check its arguments",
         _ => return None,
-    };
-    Some(why.to_owned())
-}
-
-/// Refuses an exit code of 0 that the output contradicts.
-fn false_pass(words: &[String], output: &Output) -> Option<Failure> {
-    let why = match output.surely_failed_test() {
-        Some(test) => format!(
-            "exits with 0, but reports that {} has failed; let it pass on the result of its tests",
-            test.name
-        ),
-        None if output.reports_no_test() => NO_TEST.to_owned(),
-        None => return None,
-    };
-    Some(Failure::BadWorkload { what: format!("{} {why}{}", shown(words), output.end()) })
-}
-
-/// Doubts a pass of a command that has never used its system. It probably has other addresses.
-pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
-    let is_traced = result.digest.is_some();
-    let has_system = scenario.command().is_some() && scenario.system().source != Source::Absent;
-    if !has_system
-        || !is_traced
-        || !report.failures.is_empty()
-        || result.wire.times_of_clients().next().is_some()
-    {
-        return;
-    }
-
-    let why = "the command has sent nothing to the system; give it the addresses with `env` in \
-               [command] of the system file";
-    // Nodes may make their own load and assert its results.
-    if !scenario.faults.is_empty() && result.assertions.count() == 0 {
-        report.failures.push(Failure::CommandMissedFaults { why: why.to_owned() });
-    } else {
-        report.notes.push(why.to_owned());
-    }
+    })
 }
 
 /// The test commands that a run has started, each with the number of times that it has passed.

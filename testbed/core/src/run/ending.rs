@@ -3,14 +3,13 @@
 //! 1. The system comes to rest.
 //! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams,
 //!    also those of the workload, must deliver such a write.
-//! 3. Each node that should serve is asked for all data.
+//! 3. Each node that should serve is asked for all data (`ending/reads.rs`).
 //! 4. The other kinds of operations show that they work again (`ending/revival.rs`).
 //!
-//! If the system file allows stale reads, a node may lack data that it is about to get. So the
-//! reads are repeated while something is missing. An eventually consistent workload instead gives
-//! the nodes a fixed time to converge, as in Maelstrom.
+//! Each step is repeated [with patience](crate::cluster::patience).
 
 mod duties;
+mod reads;
 mod revival;
 
 use std::collections::BTreeSet;
@@ -19,15 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::outcome::Data;
-use checker::{EventKind, Guarantee, History, NodeEventKind, Value};
+use checker::{EventKind, History, NodeEventKind};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use rand::seq::SliceRandom as _;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 pub(super) use self::revival::works_again;
-use super::result::Failure;
+use super::result::{Failure, Shortfall};
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
@@ -35,20 +34,14 @@ use crate::plan::Plan;
 use crate::seed::stream;
 use crate::spec::system::Serves;
 use crate::units::nanoseconds;
-use crate::workload::Invocation;
-use crate::workload::check::{Checker, RunRecord};
+use crate::workload::Check;
+use crate::workload::check::RunRecord;
 
 /// Delay before a probe or a final read is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
-/// Delay between two rounds of final reads.
-const ROUND_AFTER: Duration = Duration::from_secs(1);
-
-/// Time for which all nodes must agree on their data before what they lack counts as lost.
-const AGREEMENT_LASTS: Duration = Duration::from_secs(3);
-
-/// Bound on the final reads of a node, for each operation of the run.
-const ANSWERS_PER_OPERATION_MAX: usize = 4;
+/// The kind of the event with which a plan that only measures a failover ends.
+pub const FAILED_OVER: &str = "failed_over";
 
 /// What a system adds to the end of a run.
 #[async_trait]
@@ -80,27 +73,8 @@ pub(super) struct FinalPhase<'a> {
     pub(super) ending: &'a dyn Ending,
     /// Hosts that may refuse to run, because a bit of their data has flipped.
     pub(super) damaged: &'a BTreeSet<Endpoint>,
-}
-
-/// A final read did not succeed in time.
-struct Unreadable {
-    /// Its key, if it has one.
-    key: Option<String>,
-}
-
-impl From<Unreadable> for Failure {
-    fn from(Unreadable { key }: Unreadable) -> Self {
-        Self::Unreadable { what: key.map_or("the data".to_owned(), |key| format!("the key {key}")) }
-    }
-}
-
-/// The results of the final reads of one node.
-type Answers = Result<Vec<Value>, Unreadable>;
-
-/// Data that all nodes have returned in each round since some time.
-struct Agreement {
-    data: Vec<Value>,
-    since: Duration,
+    /// It is kept up to date, since a crash may end the run at any moment.
+    pub(super) shortfall: &'a Mutex<Option<Shortfall>>,
 }
 
 impl FinalPhase<'_> {
@@ -112,6 +86,9 @@ impl FinalPhase<'_> {
             Ok(probes) => probes,
             Err(failure) => return vec![failure],
         };
+        if self.plan.ends_at_failover {
+            return self.await_failover(&probes).await;
+        }
 
         let mut failures = Vec::new();
         let mut sessions = Vec::new();
@@ -146,13 +123,16 @@ impl FinalPhase<'_> {
                 sleep(settle).await;
             }
 
-            let probed: Vec<String> = probes.into_iter().map(|(_, key)| key).collect();
-            let unreadable = self.read_in_rounds(&mut sessions, &probed).await.err();
+            let unreadable = self.read_in_rounds(&mut sessions, &probes).await.err();
             is_readable = unreadable.is_none();
 
             // Without events, the check `answers_again` tells of this, and names the node.
             if failures.is_empty() && self.plan.scenario.variant().events.is_some() {
                 failures.extend(unreadable.map(Failure::from));
+            }
+            if *self.shortfall.lock() == Some(Shortfall::Stuck) {
+                let what = "writes are acknowledged after the last fault, but do not show";
+                failures.push(Failure::Unfinished { what: what.to_owned() });
             }
         }
 
@@ -162,6 +142,21 @@ impl FinalPhase<'_> {
             failures.extend(self.revive(sessions).await);
         }
         failures
+    }
+
+    /// Notes the time at which the system has got over the loss of a node.
+    async fn await_failover(&self, probes: &[(u32, String)]) -> Vec<Failure> {
+        // To settle, a system with this role has had to show a new leader.
+        let system = self.plan.scenario.variant();
+        if system.roles.get("leader").is_none() || system.may_hide_leader() {
+            let failures = self.probe(&mut self.sessions().await, probes).await;
+            if !failures.is_empty() {
+                return failures;
+            }
+        }
+
+        self.record.note(None, NodeEventKind::other(FAILED_OVER, []));
+        Vec::new()
     }
 
     /// If only the leaders serve and one has changed, binds the sessions to the present ones. An
@@ -183,15 +178,24 @@ impl FinalPhase<'_> {
             return false;
         }
 
-        let patience = self.plan.scenario.checks().claims().recovery;
-        let streams = std::mem::take(sessions).into_iter().map(|mut session| {
-            self.on_machine_of(session.number(), async move {
-                catch_up(&mut session, patience).await;
-                session
-            })
-        });
-        *sessions = join_all(streams).await;
-        true
+        let wait = self.record.patience.wait();
+        let standstill = self.plan.scenario.checks().claims().recovery;
+        loop {
+            let streams = std::mem::take(sessions).into_iter().map(|mut session| {
+                self.on_machine_of(session.number(), async move {
+                    catch_up(&mut session, standstill).await;
+                    session
+                })
+            });
+            *sessions = join_all(streams).await;
+
+            // A stream whose connection has died in silence need never catch up.
+            let lags = sessions.iter_mut().any(|session| session.generator.catch_up().is_some());
+            if !lags || wait.is_over() || !self.violates(Check::is_of_stalled_streams) {
+                return true;
+            }
+            wait.pause(RETRY_AFTER).await;
+        }
     }
 
     /// A session for each node that should serve. Their order differs between seeds, so that no
@@ -245,11 +249,10 @@ impl FinalPhase<'_> {
     /// Writes to each shard until that is `ok`. The sessions take turns, since a replica that
     /// serves reads may refuse writes.
     async fn probe(&self, sessions: &mut Vec<Session>, probes: &[(u32, String)]) -> Vec<Failure> {
-        let within = self.plan.scenario.workload.recovery_timeout;
-        let give_up_at = self.record.now() + within;
+        let wait = self.record.patience.wait();
         for (shard, key) in probes.iter().cloned() {
             let session = sessions[0].number();
-            let within_ns = nanoseconds(within);
+            let within_ns = nanoseconds(self.record.patience.limit);
             self.record.note(None, NodeEventKind::Probe { shard, session, key, within_ns });
         }
 
@@ -260,14 +263,18 @@ impl FinalPhase<'_> {
                 attempts += 1;
 
                 // Each session gets a turn, even if the others have used up the time.
-                if self.record.now() >= give_up_at && attempts >= sessions.len() {
+                if wait.is_over() && attempts % sessions.len() == 0 {
                     // The default key may belong to any of the fixed shards.
                     let knows_shard = self.plan.scenario.variant().has_moving_shards();
                     let shard = knows_shard.then_some(u64::from(*shard));
                     failures.push(Failure::NotRecovered { shard, error });
                     break;
                 }
-                sleep(RETRY_AFTER).await;
+                if attempts % sessions.len() == 0 {
+                    wait.pause(RETRY_AFTER).await;
+                } else {
+                    sleep(RETRY_AFTER).await;
+                }
                 self.follow_leaders(sessions).await;
             }
         }
@@ -290,76 +297,19 @@ impl FinalPhase<'_> {
         (completion.kind != EventKind::Ok).then(|| completion.error.unwrap_or_default())
     }
 
-    /// Reads all data at each node, until nothing is missing or waiting no longer helps.
-    async fn read_in_rounds(
-        &self,
-        sessions: &mut Vec<Session>,
-        probed: &[String],
-    ) -> Result<(), Unreadable> {
-        let workload = &self.plan.scenario.workload;
-        let has_rounds =
-            self.plan.scenario.promises().may_be_stale() && !workload.kind.is_eventual();
-        let give_up_at = self.record.now() + workload.recovery_timeout;
-        let mut agreement: Option<Agreement> = None;
-
-        loop {
-            let is_in_time = self.record.now() < give_up_at;
-            let rounds = std::mem::take(sessions).into_iter().map(|mut session| {
-                let probed = probed.to_vec();
-                let timeout = workload.recovery_timeout;
-                self.on_machine_of(session.number(), async move {
-                    let answers = read_all(&mut session, &probed, timeout).await;
-                    (session, answers)
-                })
-            });
-            let answers: Vec<Answers>;
-            (*sessions, answers) = join_all(rounds).await.into_iter().unzip();
-            if answers.iter().any(Result::is_err)
-                && is_in_time
-                && self.follow_leaders(sessions).await
-            {
-                continue;
-            }
-            let mut answers = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
-
-            let now = self.record.now();
-            if !has_rounds || now >= give_up_at || !self.is_data_missing() {
-                return Ok(());
-            }
-
-            // While the nodes differ or their data changes, they may still be catching up.
-            answers.dedup();
-            agreement = match (<[_; 1]>::try_from(answers), agreement) {
-                (Ok([data]), Some(earlier)) if data == earlier.data => Some(earlier),
-                (Ok([data]), _) => Some(Agreement { data, since: now }),
-                (Err(_), _) => None,
-            };
-            if agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS) {
-                return Ok(());
-            }
-
-            sleep(ROUND_AFTER).await;
-        }
-    }
-
-    /// Whether the history so far violates `no_lost_write`.
-    fn is_data_missing(&self) -> bool {
+    /// Whether the history so far violates one of the wanted checks.
+    fn violates(&self, is_wanted: impl Fn(Check) -> bool) -> bool {
         // The checks report a history that contradicts itself.
         let Ok(history) = self.record.with_history(History::from_events) else { return false };
-        let checker = match self.plan.scenario.workload.kind.data() {
-            Data::Nothing => self
-                .plan
-                .scenario
-                .checks()
-                .checkers()
-                .into_iter()
-                .find(|checker| checker.check == Guarantee::NoLostWrite),
-            data => Some(Checker::no_lost_write(data)),
-        };
+        let events = self.record.with_events(<[_]>::to_vec);
 
-        let verdict =
-            checker.and_then(|checker| checker.decide(&RunRecord::new(&history, &[], &[])).ok());
-        verdict.is_some_and(|verdict| verdict.is_violated())
+        let mut checkers = self.plan.scenario.checks().checkers();
+        checkers.retain(|checker| is_wanted(checker.check));
+        let recorded = RunRecord::new(&history, &events, &checkers);
+        checkers
+            .iter()
+            .flat_map(|checker| checker.decide(&recorded))
+            .any(|verdict| verdict.is_violated())
     }
 
     /// Runs some work on the machine of a session's client.
@@ -402,64 +352,4 @@ async fn catch_up(session: &mut Session, patience: Duration) {
             return;
         }
     }
-}
-
-/// Performs the final reads of one node. It gives up after `timeout` without anything new.
-async fn read_all(session: &mut Session, probed: &[String], timeout: Duration) -> Answers {
-    let mut answers = Vec::new();
-    let mut reads = session.generator.final_reads(probed);
-    // A wrong node may never run out of new answers.
-    let answers_max = ANSWERS_PER_OPERATION_MAX * session.operations_so_far();
-    let mut known = BTreeSet::new();
-    let mut last_progress = session.now();
-
-    while !reads.is_empty() {
-        let mut has_news = false;
-        for read in &reads {
-            let answer = unordered(read_one(session, read, timeout).await?);
-            session.follow_up().await;
-            has_news |= known.insert(answer.clone());
-            answers.push(answer);
-        }
-
-        let further = session.generator.further_reads();
-        if further.is_empty() || (has_news && answers.len() < answers_max) {
-            last_progress = session.now();
-        } else if session.now() < last_progress + timeout {
-            sleep(RETRY_AFTER).await;
-        } else {
-            break; // The node answers, but lacks the rest. The checks report that.
-        }
-        reads = further;
-    }
-    Ok(answers)
-}
-
-/// Repeats a final read until it is `ok`, or `timeout` has passed.
-async fn read_one(
-    session: &mut Session,
-    read: &Invocation,
-    timeout: Duration,
-) -> Result<Value, Unreadable> {
-    let read = Invocation { is_final: true, ..read.clone() };
-    let give_up_at = session.now() + timeout;
-
-    loop {
-        let completion = session.perform(&read).await;
-        if completion.kind == EventKind::Ok {
-            return Ok(completion.value);
-        }
-        if session.now() >= give_up_at {
-            return Err(Unreadable { key: read.key });
-        }
-        sleep(RETRY_AFTER).await;
-    }
-}
-
-/// Sorts a list. Nodes that agree may still list the elements of a set in different orders.
-fn unordered(value: Value) -> Value {
-    let Some(elements) = value.as_list() else { return value };
-    let mut elements = elements.to_vec();
-    elements.sort_by_key(Value::as_i64);
-    elements.into_iter().collect()
 }

@@ -13,6 +13,7 @@ use super::statistics::{error, only_reads};
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::workload::limits::PROGRESS;
+use crate::workload::settings::RECOVERY_TIMEOUT;
 
 /// Number of failures that are no longer bad luck. Fewer may all be right, such as those of a `cas`
 /// that finds another value.
@@ -35,12 +36,12 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
     }
     never_ok.retain(|_, attempts| !attempts.iter().any(|attempt| attempt.is_ok()));
 
+    let aftermath = scenario.workload.recovery_timeout.unwrap_or(RECOVERY_TIMEOUT);
     let mut verdict = Verdict::Holds;
     for (function, attempts) in never_ok {
         let is_refused = |attempt: &&Operation| attempt.refusal().is_some();
         let had_a_chance = |attempt: &&Operation| {
-            is_refused(attempt)
-                || !faults.disturb(attempt, attempt, scenario.workload.recovery_timeout)
+            is_refused(attempt) || !faults.disturb(attempt, attempt, aftermath)
         };
         let fair: Vec<_> = attempts.iter().copied().filter(had_a_chance).collect();
 

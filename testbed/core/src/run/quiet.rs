@@ -35,7 +35,8 @@ pub(super) async fn end_when_recovered(
     if earliest >= scenario.workload.duration || !scenario.workload.script.is_empty() {
         return;
     }
-    sleep(earliest.saturating_sub(CALM_PERIOD + record.now())).await;
+    let pace = scenario.workload.pace;
+    sleep(earliest.saturating_sub(CALM_PERIOD * pace + record.now())).await;
 
     // The task of a loss lasts as long as the workload.
     let is_over = |index: usize| {
@@ -44,20 +45,23 @@ pub(super) async fn end_when_recovered(
     };
 
     let mut healed_at = None;
-    while record.now() + POLL_INTERVAL < scenario.workload.duration {
+    while record.now() + POLL_INTERVAL * pace < scenario.workload.duration {
         if healed_at.is_none() && (0..faults.len()).all(is_over) {
             healed_at = Some(record.now());
         }
         if healed_at.is_some_and(|healed_at| has_recovered(scenario, record, healed_at)) {
             return record.end_workload();
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(POLL_INTERVAL * pace).await;
     }
 }
 
 fn has_recovered(scenario: &Scenario, record: &RunRecorder, healed_at: Duration) -> bool {
     let now = record.now();
-    if now < healed_at + CALM_PERIOD || record.counts().operations() < scenario.workload.min_ok() {
+    let pace = scenario.workload.pace;
+    if now < healed_at + CALM_PERIOD * pace
+        || record.counts().operations() < scenario.workload.min_ok()
+    {
         return false;
     }
 
@@ -67,7 +71,7 @@ fn has_recovered(scenario: &Scenario, record: &RunRecorder, healed_at: Duration)
     record.with_history(|history| {
         let events: Vec<_> =
             history.iter().filter(|event| !lost.contains(&node_of(event))).collect();
-        is_calm(&events, now)
+        is_calm(&events, now, pace)
             && all_work(&events, Duration::ZERO, |event| Some(event.f.to_string()))
             && all_work(&events, healed_at, |event| Some(node_of(event)))
             && all_work(&events, healed_at, |event| written_shard(scenario, event))
@@ -81,20 +85,21 @@ fn written_shard(scenario: &Scenario, event: &Event) -> Option<u32> {
 }
 
 /// Whether no recent operation has failed, and none hangs.
-fn is_calm(events: &[&Event], now: Duration) -> bool {
+fn is_calm(events: &[&Event], now: Duration, pace: u32) -> bool {
     let is_error = |event: &Event| match event.kind {
         EventKind::Invoke | EventKind::Ok => false,
         // A healthy system refuses some `cas`, and aborts some transactions.
         EventKind::Fail => event.refusal.is_none() && &*event.f != Function::TXN.name(),
         EventKind::Info => true,
     };
-    let has_error =
-        events.iter().any(|event| event.time >= nanoseconds(now - CALM_PERIOD) && is_error(event));
+    let has_error = events
+        .iter()
+        .any(|event| event.time >= nanoseconds(now - CALM_PERIOD * pace) && is_error(event));
 
     let last_events: BTreeMap<_, _> = events.iter().map(|event| (event.process, event)).collect();
-    let hangs = last_events
-        .values()
-        .any(|event| event.kind == EventKind::Invoke && event.time < nanoseconds(now - OPEN_MAX));
+    let hangs = last_events.values().any(|event| {
+        event.kind == EventKind::Invoke && event.time < nanoseconds(now - OPEN_MAX * pace)
+    });
     !has_error && !hangs
 }
 

@@ -1,5 +1,6 @@
 //! Result of one run, before and after its history is checked.
 
+pub mod crash;
 mod failure;
 pub mod stacks;
 mod symptom;
@@ -15,9 +16,11 @@ use serde::Serialize;
 pub use self::failure::{Cause, Failure};
 use self::stacks::{Incidents, Stacks};
 pub use self::symptom::Symptom;
+use crate::cluster::TestCase;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;
+use crate::problem::listed;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
 use crate::run::statistics::Statistics;
@@ -69,12 +72,37 @@ pub struct RunResult {
     pub failures: Vec<Failure>,
     /// What happened otherwise than asked, without failing the run, such as a late fault.
     pub notes: Vec<String>,
+    /// The longest time for which the end of the run has waited for the system.
+    pub waited: Duration,
+    /// What that wait has shown about missing data.
+    pub shortfall: Option<Shortfall>,
+    /// The tests that the commands of the workload have reported.
+    pub tests: Vec<TestCase>,
+    /// Whether the clients have sent anything to the servers. `None` if the backend cannot tell.
+    pub has_contact: Option<bool>,
+    /// Whether only a run without faults can show that the client's requests fit the server.
+    pub needs_control: bool,
+    /// What the backend has done to a program that no real machine would do, with the remedy.
+    pub interference: Option<&'static str>,
+    /// The system calls that virtual time has denied to any program.
+    pub denied: BTreeSet<String>,
     /// The state of the servers that were restarted. It becomes a note if the cluster is stuck.
     pub restarted: Option<String>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
     /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.
     pub data: Option<PathBuf>,
+}
+
+/// Why the last reads of a run lack acknowledged data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortfall {
+    /// It may only be late.
+    Pending,
+    /// New writes do not show either.
+    Stuck,
+    /// It has not come, although the system works.
+    Lost,
 }
 
 /// What a run in virtual time depends on, besides its scenario and its seed.
@@ -107,6 +135,15 @@ impl RunResult {
             .iter()
             .filter(|event| event.key.as_deref() == Some(key))
             .find_map(|event| event.shard)
+    }
+
+    /// Names the denied calls, for the reader of a failure.
+    #[must_use]
+    pub fn note_on_denied_calls(&self) -> Option<String> {
+        let calls = listed(&self.denied);
+        (!calls.is_empty()).then(|| {
+            format!("virtual time has denied {calls}; if a program needs that, use --real-time")
+        })
     }
 
     /// Removes the copy of the nodes' data, if the run is not saved.
@@ -151,6 +188,9 @@ pub struct SeedReport {
     pub cost: CallCounts,
     /// Longest time that clients waited for a write while enough members were healthy.
     pub longest_gap: Option<Gap>,
+    /// If the system has recovered only long after the workload: the time since the last fault.
+    #[serde(skip)]
+    pub late: Option<Duration>,
     /// The statistics. `None` if the history was not checked, or if the workload is a command.
     pub statistics: Option<Statistics>,
     /// Where a second run of the seed has differed.

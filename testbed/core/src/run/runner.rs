@@ -14,9 +14,10 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Cause, Failure, RunResult, SeedReport};
 use super::statistics::Statistics;
-use super::{cause, commands, progress};
+use super::{cause, lateness, majority, progress, traffic};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
+use crate::judge::{Judge, Outcome};
 use crate::plan::Plan;
 use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
@@ -90,17 +91,49 @@ fn checked(
         *cause = Cause::NotInstalled;
     }
 
+    if result.needs_control {
+        report.failures.splice(..0, control(backend, scenario, seed));
+    }
     if let Err(failure) = check(scenario, &result, &mut report) {
         report.failures.push(failure);
     }
-    commands::check_contact(scenario, &result, &mut report);
+    lateness::qualify_losses(&result, &mut report);
+    traffic::check_contact(scenario, &result, &mut report);
     discard_doubtful_verdicts(scenario, &mut report);
+    lateness::note_wait(scenario, &result, is_stuck(&report), &mut report);
+    report.notes.extend(wording::note_on_pace(scenario));
+    if Judge::of(scenario).run(&report).outcome == Outcome::Fail {
+        report.notes.extend(result.note_on_denied_calls());
+        withdraw_if_interfered(scenario, &result, &mut report);
+    }
     report.notes.extend(hint_of_loss(scenario, &report, &result));
     if is_stuck(&report) {
         report.notes.extend(result.restarted.take());
     }
     cause::explain(&mut report.verdicts, &mut result);
     (report, result)
+}
+
+/// Makes a failed run inconclusive if its backend may be the cause.
+fn withdraw_if_interfered(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
+    let Some(interference) = result.interference else { return };
+    let causes = Judge::of(scenario).causes(report);
+    let symptom = causes[0].why(report).unwrap_or_default();
+
+    report.verdicts.clear();
+    let what = format!("{interference}. That may be why: {symptom}");
+    report.failures = vec![Failure::OutOfReach { what }];
+}
+
+/// Runs a seed without its faults. If the workload does not work even then, the user is to blame
+/// and not the system.
+fn control(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Option<Failure> {
+    let plan = Plan::new(Scenario { faults: Vec::new(), ..scenario.clone() }, seed);
+    let result = on_new_thread(|| backend.run_aside(&plan));
+    result.discard_data();
+
+    let mut failures = result.failures.into_iter();
+    failures.find(|failure| matches!(failure, Failure::BadWorkload { .. } | Failure::Interrupted))
 }
 
 /// Whether some part of the cluster does not serve at the end of a run.
@@ -140,8 +173,16 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
         });
     }
 
+    // A crash has ended the run, so its node could not answer again.
+    if report.failures.iter().any(|failure| failure.crash().is_some()) {
+        report.verdicts.retain(|(check, _)| *check != Check::from(Promise::AnswersAgain));
+    }
+
     let says_all = |failure: &Failure| {
-        failure.is_of_command() || matches!(failure, Failure::Misbehaved { .. })
+        let is_known = Judge::of(scenario).failure(failure) == Outcome::KnownFailure;
+        failure.is_of_command()
+            || matches!(failure, Failure::BadWorkload { .. } | Failure::NothingTested { .. })
+            || (matches!(failure, Failure::Misbehaved { .. }) && !is_known)
     };
     if report.failures.iter().any(says_all) {
         // The others may only be its effects.
@@ -169,6 +210,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
             None if check == PROGRESS && statistics.operations > 0 => {
                 progress::check(scenario, history, events)
             }
+            None if check == Check::MAJORITY_SERVES => majority::check(scenario, history, events),
             None if check.is_limit() => statistics.check(check, scenario, history),
             None if check == Check::ASSERTIONS && result.assertions.count() == 0 => continue,
             None if check == Check::ASSERTIONS => result.assertions.verdict(),

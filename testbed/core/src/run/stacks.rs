@@ -132,7 +132,7 @@ pub fn adopt(stacks: Option<Stacks>, report: &mut SeedReport, result: &mut RunRe
         let place =
             frame.as_ref().map_or(String::new(), |frame| format!(" in {}", printable(frame)));
 
-        match report.failures.iter_mut().find_map(|failure| exit_message(failure, host)) {
+        match report.failures.iter_mut().find_map(|failure| failure.exit_message(host)) {
             Some(message) => {
                 // The end of the log follows the exit status, but an empty one is no news now.
                 *message = message.replacen("; its log is empty", "", 1);
@@ -151,18 +151,6 @@ pub fn adopt(stacks: Option<Stacks>, report: &mut SeedReport, result: &mut RunRe
         }
     }
     result.stacks = stacks;
-}
-
-/// The message of a failure, if it says that this host has exited.
-fn exit_message<'a>(failure: &'a mut Failure, host: &str) -> Option<&'a mut String> {
-    match failure {
-        Failure::NodeStopped { node, why }
-        | Failure::NotReady { why, cause: Cause::Exited(node) }
-        | Failure::Misbehaved { what: why, cause: Cause::Exited(node), .. } => {
-            (node.to_string() == host).then_some(why)
-        }
-        _ => None,
-    }
 }
 
 /// The lines of a summary that lead to the stacks and the cores in the directory of a run.

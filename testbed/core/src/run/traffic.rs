@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent};
 
-use super::result::Failure;
+use super::result::{Failure, RunResult, SeedReport};
 use crate::cluster::record::Counts;
 use crate::spec::scenario::Scenario;
+use crate::spec::system::Source;
 use crate::units::nanoseconds;
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::Setting;
@@ -44,6 +45,39 @@ pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
     failures
 }
 
+/// Doubts the pass of a user's command or client that may never have used its system.
+pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
+    if scenario.system().source == Source::Absent || !report.failures.is_empty() {
+        return;
+    }
+
+    let has_own_client = scenario.variant().client().run.is_some();
+    let why = match (scenario.command(), result.has_contact) {
+        (Some(_), Some(false)) => {
+            "the command has sent nothing to the system; give it the addresses with `env` in \
+             [command] of the system file"
+        }
+        (Some(_), None) => {
+            "this backend cannot see whether the command has used the system; run it in virtual \
+             time, or with --backend local"
+        }
+        (None, Some(false)) if has_own_client => {
+            "the client has sent nothing to the system over the network, so no fault can reach \
+             its data; let it ask the server at {ip}"
+        }
+        _ => return,
+    };
+
+    // Nodes may make their own load and assert its results.
+    if scenario.faults.is_empty() || result.assertions.count() > 0 {
+        report.notes.extend(result.has_contact.map(|_| why.to_owned()));
+    } else if scenario.command().is_some() {
+        report.failures.push(Failure::CommandMissedFaults { why: why.to_owned() });
+    } else {
+        report.failures.push(Failure::OutOfReach { what: why.to_owned() });
+    }
+}
+
 /// Checks that the system has served until the first fault. If it was down anyway, the faults have
 /// tested nothing.
 pub(super) fn stall(
@@ -61,12 +95,13 @@ pub(super) fn stall(
     let completions =
         history.iter().filter(|event| event.kind != EventKind::Invoke && event.time < end);
 
+    let stall = STALL * scenario.workload.pace;
     let mut has_answered = false;
     let mut failed = Vec::new();
     for completion in completions {
         // A refused `cas` shows that the system serves, too.
         if completion.kind == EventKind::Ok || completion.refusal.is_some() {
-            if let Some(failure) = stalled(&failed, STALL) {
+            if let Some(failure) = stalled(&failed, stall) {
                 return Some(failure);
             }
             has_answered = true;
@@ -80,7 +115,7 @@ pub(super) fn stall(
     // come during the first election.
     let is_drawn =
         first_fault.is_some() && scenario.faults.iter().all(|fault| fault.start_by.is_some());
-    stalled(&failed, if has_answered || is_drawn { STALL } else { Duration::ZERO })
+    stalled(&failed, if has_answered || is_drawn { stall } else { Duration::ZERO })
 }
 
 /// The stall that these consecutive failures show, if they are many and span enough time.

@@ -74,6 +74,7 @@ pub use self::upgrade::Upgrade;
 pub use self::validate::is_harmless_setting;
 use crate::date::Date;
 use crate::name::Name;
+use crate::spec::known_failure::KnownFailure;
 use crate::spec::system::{DiskModel, System, UNNAMED, Variant};
 use crate::workload::CommandLine;
 use crate::workload::limits::Limits;
@@ -166,6 +167,8 @@ pub struct Scenario {
     pub limits: Limits,
     /// Expected verdicts.
     pub expect: Expectations,
+    /// The failures that are known, besides those of the system.
+    pub known_failures: Vec<KnownFailure>,
 }
 
 impl Scenario {
@@ -330,6 +333,7 @@ impl Scenario {
             limits: self.limits,
             sessions: self.sessions(),
             profile: self.profile(),
+            topology: self.topology(),
         }
     }
 

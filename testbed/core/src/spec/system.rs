@@ -48,6 +48,7 @@ use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
 use crate::problem::{LineError, Problem, choices, did_you_mean, listed};
 use crate::schema::Format;
+use crate::spec::known_failure::KnownFailure;
 use crate::spec::pattern::Pattern;
 use crate::units::HumanDuration;
 use crate::workload::Check;
@@ -74,7 +75,7 @@ const SHIPPED_FILES: [(&str, &str); 1] =
 pub(crate) const UNNAMED: Name = Name::new("default");
 
 /// The setting of every system that overrides `can_lose` of its file.
-pub(crate) const CAN_LOSE: &str = "can_lose";
+pub const CAN_LOSE: &str = "can_lose";
 
 /// A valid system file.
 pub struct System {
@@ -151,6 +152,9 @@ pub struct Description {
     pub log_failures: Vec<Pattern>,
     /// The checks that must hold unless a scenario says otherwise. Default: all.
     pub promises: Option<PromiseLists>,
+    /// Failures that are counted, but fail no run: their names, or words of a crash.
+    #[serde(default)]
+    pub known_failures: Vec<KnownFailure>,
     /// The faults that the suite and `random` use. Default: those of networks and processes, and
     /// power losses.
     pub tolerates: Option<Vec<Spanned<String>>>,
@@ -159,7 +163,10 @@ pub struct Description {
     /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
     pub settle: HumanDuration,
-    /// Time within which a new cluster must be ready. Default: 30 s.
+    /// Time after the last fault within which the system must serve, and have all its data.
+    /// Default: 10 minutes, or one in real time.
+    pub recovery_timeout: Option<Spanned<HumanDuration>>,
+    /// Time within which a new cluster must be ready. Default: 3 minutes, or 30 s in real time.
     pub start_timeout: Option<HumanDuration>,
     /// Time that the system takes to notice a failure, for the default of `availability_timeout`.
     pub failure_detection: Option<Template>,

@@ -14,7 +14,9 @@ use std::time::Duration;
 use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
 use checker::registry::{self, Entry};
-use checker::{Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Operation, Verdict};
+use checker::{
+    CheckResult, Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Operation, Verdict,
+};
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -88,6 +90,9 @@ impl Check {
     /// The command of the workload succeeds.
     pub const EXIT_CODE: Self = Self::of(&entries::EXIT_CODE);
 
+    /// A connected majority takes writes during a fault.
+    pub const MAJORITY_SERVES: Self = Self::of(&entries::MAJORITY_SERVES);
+
     /// The check that an entry explains.
     #[must_use]
     pub const fn of(entry: &Entry) -> Self {
@@ -122,6 +127,16 @@ impl Check {
     #[must_use]
     pub fn is_limit(self) -> bool {
         entries::LIMITS.iter().any(|entry| entry.name == self.name())
+    }
+
+    /// Whether data that is missing at the end violates it.
+    pub(crate) fn is_of_losses(self) -> bool {
+        self == Guarantee::NoLostWrite || OF_LOSSES.contains(&self.name())
+    }
+
+    /// Whether a stream that stands still violates it.
+    pub(crate) fn is_of_stalled_streams(self) -> bool {
+        self.name() == "watch_keeps_up"
     }
 
     /// Whether it goes beyond Maelstrom's checks.
@@ -217,10 +232,11 @@ impl Check {
 /// The explanations of all checks.
 pub fn explanations() -> impl Iterator<Item = &'static Entry> {
     let of_workloads = builtins().flat_map(Definition::explanations);
-    registry::all()
-        .chain(of_workloads)
-        .chain(&entries::LIMITS)
-        .chain([&entries::ASSERTIONS, &entries::EXIT_CODE])
+    registry::all().chain(of_workloads).chain(&entries::LIMITS).chain([
+        &entries::ASSERTIONS,
+        &entries::EXIT_CODE,
+        &entries::MAJORITY_SERVES,
+    ])
 }
 
 /// Explains a check, an anomaly, a model or a workload.
@@ -311,6 +327,8 @@ pub struct Claims {
     pub drift_ppm: i64,
     /// The time in which a write must reach every node, once the faults have ended.
     pub recovery: Duration,
+    /// Whether it breaks a promise by taking longer. Otherwise it is only late.
+    pub has_deadline: bool,
     /// The faults that may end connections without a word to their clients, each with its index.
     pub(crate) silent_cuts: Vec<(usize, SilentCut)>,
     /// Number of sessions. The processes of one session are equal modulo this number.
@@ -369,8 +387,17 @@ impl<'a> RunRecord<'a> {
     /// # Errors
     /// If an operation does not fit the check.
     pub fn check(&self, check: &dyn checker::Check) -> Result<Verdict, Invalid> {
-        Ok(check.check_within(self.history, &self.limits)?.verdict)
+        Ok(with_kind(check.check_within(self.history, &self.limits)?))
     }
+}
+
+/// The verdict of a check, with its anomaly as the kind of a violation. A loss needs no such name.
+pub(super) fn with_kind(mut checked: CheckResult) -> Verdict {
+    if let Verdict::Violated(evidence) = &mut checked.verdict {
+        let shown = checked.anomalies.first().filter(|anomaly| anomaly.forbidden);
+        evidence.kind = shown.map(|anomaly| anomaly.name.clone()).filter(|name| name != "lost");
+    }
+    checked.verdict
 }
 
 /// The operations of one function.

@@ -237,10 +237,12 @@ impl Generator for Operations {
         if function == Function::CAS
             && let Some((key, from)) = self.seen.take()
         {
+            let key = self.shared.renamed_keys().current(&key);
             return Invocation::new(function, Some(&key), [from, self.shared.next_value()]);
         }
 
         let key = &self.keys[rng.random_range(0..self.keys.len())];
+        let key = &self.shared.renamed_keys().current(key);
         match function {
             Function::SCAN => self.draw_scan(key, rng),
             Function::READ => self.on_key(function, key, self.draw_level(rng)),
@@ -252,6 +254,16 @@ impl Generator for Operations {
         if let Some(token) = completion.token.or(completion.version) {
             let known = self.tokens.entry(completion.shard.unwrap_or(0)).or_insert(token);
             *known = token.max(*known);
+        }
+
+        // A lost delete does not show if all else is lost, too. A script names its own keys.
+        let has_value = [Function::WRITE, Function::CAS].contains(&invocation.function);
+        if completion.kind == EventKind::Ok
+            && has_value
+            && self.shared.settings.script.is_empty()
+            && let Some(key) = invocation.key.clone()
+        {
+            self.shared.renamed_keys().last_written.insert(completion.node, key);
         }
 
         if completion.kind == EventKind::Ok && self.shared.settings.mix.cas > 0 {
@@ -281,7 +293,9 @@ impl Generator for Operations {
 
     fn final_reads(&mut self, probed: &[String]) -> Vec<Invocation> {
         let level = self.shared.client.strong_level();
-        self.keys.iter().chain(probed).map(|key| self.on_key(Function::READ, key, level)).collect()
+        let later = Vec::from_iter(self.shared.renamed_keys().successors.values().cloned());
+        let keys = self.keys.iter().chain(&later).chain(probed);
+        keys.map(|key| self.on_key(Function::READ, key, level)).collect()
     }
 }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
-use checker::{EventKind, ModelName, Value, invariants};
+use checker::{Check as _, EventKind, Invalid, ModelName, Value, Verdict, invariants};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Checker, Claims};
+use super::check::{Checker, Claims, RunRecord, with_kind};
 use super::protocol::{Message, list_of};
 use super::settings::{ClientCapabilities, Setting, WorkloadSettings};
 use super::{Client, Completion, Definition, Function, Generator, Invocation, Shared, register};
@@ -95,7 +95,9 @@ impl Definition for Set {
 
     fn checks(&self, claims: &Claims) -> Vec<Checker> {
         let set = invariants::Set { forbids_stale: claims.forbids_stale_reads };
-        vec![Checker::of(set), Checker::of(Promise::NoInventedElement)]
+        let name = Checker::of(set).check;
+        let complete = Checker::new(name, move |recorded| check_set(set, recorded));
+        vec![complete, Checker::of(Promise::NoInventedElement)]
     }
 
     fn model(&self) -> Option<ModelName> {
@@ -111,6 +113,22 @@ impl Definition for Set {
             f64::from(settings.readers.min(settings.clients - 1)) / f64::from(settings.clients);
         (readers + share_of_reads(settings)) * elements_if_all_read(settings)
     }
+}
+
+/// If reads may be stale, only a final one shows that an element is lost.
+fn check_set(set: invariants::Set, recorded: &RunRecord<'_>) -> Result<Verdict, Invalid> {
+    let mut checked = set.check_within(recorded.history, &recorded.limits)?;
+    let mut operations = recorded.history.operations().iter();
+    let has_final_read = operations.any(|read| read.is_final() && read.is_ok());
+    if has_final_read || set.forbids_stale {
+        return Ok(with_kind(checked));
+    }
+
+    checked.anomalies.retain(|anomaly| anomaly.forbidden && anomaly.name != "lost");
+    if checked.anomalies.is_empty() {
+        return Ok(Verdict::unknown("no final read shows whether the added elements are there"));
+    }
+    Ok(with_kind(checked.anomalies.into()))
 }
 
 fn read() -> Invocation {

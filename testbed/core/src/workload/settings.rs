@@ -11,6 +11,19 @@ use super::script::Step;
 /// Time for which a system must serve without a fault and without an error to count as recovered.
 pub const CALM_PERIOD: Duration = Duration::from_secs(2);
 
+/// Time in which a system of the usual pace recovers from its faults.
+pub(crate) const USUAL_RECOVERY: Duration = Duration::from_secs(20);
+
+/// The default of `convergence` at that pace, as in Maelstrom.
+pub(crate) const CONVERGENCE: Duration = Duration::from_secs(10);
+
+/// The default of `recovery_timeout` in virtual time. Sentinel takes six minutes to repeat a
+/// failover, and many back-offs grow to five.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Maximum of `pace`.
+pub const PACE_MAX: u32 = 100;
+
 /// Operations of the clients: random operations in closed loops, or a script.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkloadSettings {
@@ -59,9 +72,10 @@ pub struct WorkloadSettings {
     pub stated_min_ok: Option<u64>,
     /// Time that the nodes of an eventually consistent workload get before the final reads.
     pub convergence: Duration,
-    /// Time after the last fault within which a write to each shard must succeed, and within which
-    /// each node must answer a final read.
-    pub recovery_timeout: Duration,
+    /// The deadline for the recovery after the last fault, if the scenario or the system has one.
+    pub recovery_timeout: Option<Duration>,
+    /// How many times slower than usual the system reacts. The other fields already allow for it.
+    pub pace: u32,
     /// Maximum time that clients may wait for a write to a shard while enough of its members are
     /// healthy. It also applies during faults.
     pub availability_timeout: Duration,
@@ -74,6 +88,19 @@ impl WorkloadSettings {
         let burst = if has_faults { 4 } else { 20 };
         let ops_per_second = f64::from(2 * burst);
         Self { ops_per_second, burst, keys: 3, max_writes_per_key: 8, max_txn_length: 5, ..self }
+    }
+
+    /// The time that the system gets for each step of its recovery in any case. Before it is
+    /// accused, it gets [more](crate::cluster::patience).
+    #[must_use]
+    pub fn usual_recovery(&self) -> Duration {
+        self.recovery_timeout.unwrap_or(USUAL_RECOVERY * self.pace)
+    }
+
+    /// Whether data that comes later than `convergence` counts as lost.
+    pub(crate) fn must_converge_in_time(&self) -> bool {
+        self.kind.is_eventual()
+            && (self.recovery_timeout.is_some() || self.convergence != CONVERGENCE * self.pace)
     }
 
     /// Whether a session only reads.

@@ -50,6 +50,7 @@ pub struct Shared {
     /// Number of sessions that have asked for their client.
     sessions: AtomicU64,
     keys: Mutex<Keys>,
+    renamed_keys: Mutex<RenamedKeys>,
     /// The edge values that registers have had, with their keys.
     edges: Mutex<BTreeSet<(String, i64)>>,
     /// The shard that last replied for each key.
@@ -67,6 +68,10 @@ impl Shared {
     ) -> Self {
         let keys = Mutex::new(Keys::new(&settings));
         Self {
+            renamed_keys: Mutex::new(RenamedKeys {
+                first: settings.keys,
+                ..RenamedKeys::default()
+            }),
             settings,
             client,
             is_sharded,
@@ -143,6 +148,11 @@ impl Shared {
         self.keys.lock()
     }
 
+    /// The keys of `register` that have been replaced.
+    pub(crate) fn renamed_keys(&self) -> MutexGuard<'_, RenamedKeys> {
+        self.renamed_keys.lock()
+    }
+
     /// The shard of a key, as far as the replies show it.
     pub fn shard_of(&self, key: &str) -> Option<u32> {
         let learned = self.shards.lock().get(key).copied();
@@ -151,6 +161,35 @@ impl Shared {
 
     pub(crate) fn learn_shard(&self, key: &str, shard: u32) {
         self.shards.lock().insert(key.to_owned(), shard);
+    }
+}
+
+/// Takes keys out of use, so that no later write covers the loss of an earlier one.
+#[derive(Default)]
+pub(crate) struct RenamedKeys {
+    /// The number of the first new key.
+    first: u32,
+    /// The key of the last write that each node has acknowledged. It is the likeliest to be lost.
+    pub(super) last_written: BTreeMap<Option<u64>, String>,
+    /// The key that has taken the place of each retired one.
+    pub(super) successors: BTreeMap<String, String>,
+}
+
+impl RenamedKeys {
+    /// Replaces the keys of the last writes by new ones.
+    pub(crate) fn retire_last_written(&mut self) {
+        for key in std::mem::take(&mut self.last_written).into_values() {
+            let number = self.first as usize + self.successors.len();
+            self.successors.entry(key).or_insert(format!("k{number}"));
+        }
+    }
+
+    /// The key that is in use in the place of this one.
+    pub(super) fn current<'a>(&'a self, mut key: &'a str) -> String {
+        while let Some(next) = self.successors.get(key) {
+            key = next;
+        }
+        key.to_owned()
     }
 }
 

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::connection::{Connection, NoReply, Reply};
 use self::ledger::Evidence;
-pub(super) use self::ledger::Ledger;
+pub(crate) use self::ledger::{Ledger, Mapping};
 pub(crate) use self::rehearsal::rehearse;
 use self::reply::Reader;
 use self::request::Placeholders;
@@ -139,7 +139,12 @@ impl HttpClient {
         self.transcript = format!("{workload}.{operation}: {request_line} gets {reply}");
         self.status = Some(reply.status);
 
-        let reading = Reader { client, route, message, invocation, reply: &reply }.read()?;
+        let reading = Reader { client, route, message, invocation, reply: &reply }.read();
+        if reading.is_err() && self.alarm.http.blames_server(message, reply.status) {
+            return Ok(protocol::without_reply(invocation, reply.to_string()));
+        }
+
+        let reading = reading?;
         let evidence = match reading.completion.kind {
             _ if rehearsal::covers(message) => Evidence::Fits,
             _ if reading.is_blank => Evidence::Blank,
@@ -186,8 +191,8 @@ impl Client for HttpClient {
             Completion::info("the client does not work")
         });
 
-        if completion.kind == EventKind::Ok && !invocation.is_read() {
-            self.alarm.http.note_write();
+        if completion.kind == EventKind::Ok {
+            self.alarm.http.note_success(invocation);
         }
         Completion { node: self.node.node(), ..completion }
     }

@@ -1,5 +1,6 @@
 //! The commands of a workload: their environment, and when a cluster without a client is ready.
 
+mod junit;
 pub(super) mod quiet;
 
 use std::io;
@@ -9,10 +10,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use testbed::cluster::{Endpoint, RunningCommand};
+use testbed::cluster::{Endpoint, RunningCommand, TestCase};
 use testbed::workload::shell_line;
 use tokio::time::{Instant, sleep};
 
+use self::junit::Reports;
 use crate::error::NotYet;
 use crate::host::Hosts;
 use crate::host::launch::{Launch, Process, Purpose};
@@ -33,6 +35,7 @@ struct Command {
     /// `None` only while the command is dropped.
     process: Option<Box<dyn Process>>,
     leftovers: Leftovers,
+    reports: Reports,
 }
 
 /// Starts a command on the machine of the clients, in the user's working directory.
@@ -44,6 +47,7 @@ pub(super) fn start(
 ) -> io::Result<Box<dyn RunningCommand>> {
     let layout = hosts.layout();
     let mut environment = environment(layout);
+    let reports = Reports::request(hosts, session, &mut environment);
     if layout.scenario().templates().is_some() {
         environment
             .push((quiet::VARIABLE.to_owned(), quiet::install(layout)?.display().to_string()));
@@ -60,7 +64,8 @@ pub(super) fn start(
     };
 
     let process = hosts.spawn(Endpoint::Clients, launch)?;
-    Ok(Box::new(Command { process: Some(process), leftovers: leftovers.clone() }))
+    let reports = reports.with_outputs(hosts);
+    Ok(Box::new(Command { process: Some(process), leftovers: leftovers.clone(), reports }))
 }
 
 /// The addresses, the variables of the system file, and those of `--env`. A later one overrides.
@@ -129,6 +134,10 @@ impl RunningCommand for Command {
 
     fn output(&self) -> String {
         self.process.iter().map(|process| process.log()).collect()
+    }
+
+    fn junit(&self) -> Option<Vec<TestCase>> {
+        self.reports.read()
     }
 
     fn unresolved_names(&self) -> Vec<String> {

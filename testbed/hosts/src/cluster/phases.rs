@@ -5,10 +5,12 @@ mod actions;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::{EventKind, NodeEvent, NodeEventKind};
 use futures::future::join_all;
+use testbed::cluster::patience::Wait;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::{ClaimSource, Failure, RunResult};
@@ -22,12 +24,16 @@ use tokio::time::{Instant, sleep};
 use super::events::{self, EventTail, InvalidEvent};
 use super::probe::{Output, Prober, RETRY_AFTER, Setup};
 use super::{ServerCluster, command};
+use crate::client::Mapping;
 use crate::client::{self, Alarm};
 use crate::error::{Error, NotYet, cannot_start, of_host};
 use crate::host::clock::number_from_one;
 use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::layout::Layout;
 use crate::host::{Hosts, assertions, data};
+
+/// Shortest delay before the probe `settled` is run again. It does some waiting by itself.
+const SETTLE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// Waits until the probe `ready` succeeds, or else an operation through each node that should
 /// serve.
@@ -135,6 +141,10 @@ impl Phases for ServerCluster {
 
         let mut run = Run::begin_with_clients(plan.clone(), self.clone()).await;
         self.state().answers.begin();
+        let packets_before = self.hosts.packets_of_clients();
+        if self.hosts.is_virtual() {
+            self.layout().note_given_files(Endpoint::Clients); // `bootstrap` may have added some.
+        }
         let phases = async {
             run.workload(self.clone()).await;
             run.final_checks(&**self).await;
@@ -147,8 +157,10 @@ impl Phases for ServerCluster {
             () = self.poll_leaders() => None,
         };
 
-        if let Some(failure) = self.alarm.wrong_mapping(&run.plan.scenario, broken.is_none()) {
-            return RunResult::failed(failure);
+        let mapping = self.alarm.http.assess(broken.is_none());
+        if let Mapping::Wrong(what) = mapping {
+            let failures = vec![Failure::BadWorkload { what }];
+            return RunResult { failures, ..run.finish(Default::default(), self.messages()) };
         }
 
         // A broken process ends the run immediately. All else would follow from it.
@@ -160,7 +172,11 @@ impl Phases for ServerCluster {
             None => self.exited().await,
         };
         self.explain(&mut run.failures);
-        run.finish(exited, self.messages())
+        RunResult {
+            needs_control: mapping == Mapping::Doubtful,
+            has_contact: self.hosts.packets_of_clients().map(|now| Some(now) > packets_before),
+            ..run.finish(exited, self.messages())
+        }
     }
 
     async fn ask_leaders(&self) {
@@ -179,7 +195,7 @@ impl ServerCluster {
     /// Adds the assertions and the data to a result, and numbers its events.
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
-        result.failures.extend(self.state().missed.failure(self.layout(), self.disks()));
+        result.failures.extend(self.state().missed.failure(&*self.hosts, self.disks()));
         self.hosts.export_outputs(result);
         result.notes.extend(self.state().missed.hint_of_scratch(self.layout()));
         if let Some(disks) = self.disks() {
@@ -258,11 +274,11 @@ impl ServerCluster {
     }
 
     /// Waits until a shard has a leader again after the last fault.
-    async fn wait_for_leader(&self, shard: u16, deadline: Instant) -> Result<Option<u64>, Failure> {
+    async fn wait_for_leader(&self, shard: u16, wait: &Wait<'_>) -> Result<Option<u64>, Failure> {
         loop {
             match self.holders("leader", shard).await {
                 Ok(leaders) => return Ok(leaders.first().copied()),
-                Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
+                Err(_) if !wait.is_over() => wait.pause(RETRY_AFTER).await,
                 Err(why) => {
                     let what = format!("until recovery_timeout after the last fault, {why}");
                     return Err(Failure::Unfinished { what });
@@ -332,21 +348,26 @@ impl Ending for ServerCluster {
 
         let system = self.layout().system();
         let scenario = self.layout().scenario();
-        if !scenario.faults.is_empty() {
+        if !scenario.faults.is_empty() && !self.layout().plan().ends_at_failover {
             sleep(system.settle_time()).await;
         }
 
-        let (events, failure) =
-            self.run_final_probe("settled", system.probe.settled.as_ref()).await;
-        if let Some(failure) = failure {
-            return Err(failure);
-        }
+        let wait = record.patience.wait();
+        let events = loop {
+            match self.run_final_probe("settled", system.probe.settled.as_ref()).await {
+                (events, None) => break events,
+                (_, Some(Failure::Operator { .. })) if !wait.is_over() => {
+                    wait.pause(SETTLE_AGAIN_AFTER).await
+                }
+                (_, Some(failure)) => return Err(failure),
+            }
+        };
 
         // An old leader may still answer with data that is about to be dropped.
         if system.roles.get("leader").is_some() {
-            let deadline = Instant::now() + scenario.workload.recovery_timeout;
+            let wait = record.patience.wait();
             for shard in 0..scenario.topology().scope().fixed_shard_count() {
-                let leader = self.wait_for_leader(shard, deadline).await?;
+                let leader = self.wait_for_leader(shard, &wait).await?;
                 self.state().last_leaders.push(leader);
             }
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use testbed::cluster::Endpoint;
+use testbed::cluster::patience::backoff;
 use testbed::spec::scenario::{Part, Scope};
 use testbed::spec::system::Probe;
 use testbed::units::HumanDuration;
@@ -36,6 +37,9 @@ const VIRTUAL_RETRY_MAX: Duration = Duration::from_millis(2700);
 const REQUEST_RETRY_MAX: Duration = Duration::from_millis(300);
 /// Time within which `ready` must end.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of `start_timeout` in virtual time. It allows for a slow first election.
+const VIRTUAL_START_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// Time that the commands at the end of a run have beyond `recovery_timeout`.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
 /// Least time by which the command of a role must lag behind the others to count as hanging.
@@ -113,7 +117,7 @@ impl Prober<'_> {
     /// Runs a probe of the end of a run. A command waits for the cluster by itself, and a request
     /// is repeated for as long as the cluster may take to recover.
     pub(super) async fn ask_at_end(self, probe: &Probe, host: Endpoint) -> Output {
-        let timeout = self.layout.scenario().workload.recovery_timeout;
+        let timeout = self.layout.scenario().workload.usual_recovery();
         let deadline = Instant::now() + timeout;
         let more = [("timeout_ms", timeout.as_millis().to_string())];
 
@@ -190,7 +194,11 @@ impl Prober<'_> {
     }
 
     fn start_timeout(self) -> Duration {
-        self.layout.system().start_timeout()
+        let system = self.layout.system();
+        if self.hosts.is_virtual() && system.start_timeout.is_none() {
+            return system.start_timeout().max(VIRTUAL_START_TIMEOUT);
+        }
+        system.start_timeout()
     }
 
     /// Repeats an attempt until it succeeds, a process exits, or the system's start timeout ends.
@@ -213,7 +221,8 @@ impl Prober<'_> {
     where
         F: Future<Output = Result<(), NotYet>>,
     {
-        let deadline = Instant::now() + self.start_timeout();
+        let began = Instant::now();
+        let deadline = began + self.start_timeout();
         let mut pause = RETRY_AFTER;
         loop {
             let Err(reason) = attempt().await else { return Ok(()) };
@@ -221,7 +230,7 @@ impl Prober<'_> {
 
             sleep_until(deadline.min(Instant::now() + pause)).await;
             if self.hosts.is_virtual() {
-                pause = (3 * pause).min(pause_max);
+                pause = (3 * pause).min(backoff(pause_max, began.elapsed()));
             }
         }
     }

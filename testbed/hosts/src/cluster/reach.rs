@@ -53,13 +53,27 @@ impl Missed {
     }
 
     /// The failure of a run that has ended, if a fault has missed more than scratch files.
-    pub(super) fn failure(&self, layout: &Layout, disks: Option<&Disks>) -> Option<Failure> {
+    pub(super) fn failure(&self, hosts: &dyn Hosts, disks: Option<&Disks>) -> Option<Failure> {
+        let layout = hosts.layout();
         self.0.iter().find_map(|(&host, missed)| {
+            let of_clients = disks.map(|disks| kept_by_clients(layout, disks)).unwrap_or_default();
+
             // These show only when the host starts again.
             let read_back = disks.map(|disks| disks.read_back(host)).unwrap_or_default();
 
-            let data = sort_out(layout, host, missed.iter().chain(&read_back)).data;
-            (!data.is_empty()).then(|| Failure::OutOfReach { what: describe(layout, host, &data) })
+            let files = missed.iter().chain(&read_back).chain(&of_clients);
+            let data = sort_out(layout, host, files).data;
+            if !data.is_empty() {
+                return Some(Failure::OutOfReach { what: describe(layout, host, &data) });
+            }
+
+            let is_blind = disks.is_none() && hosts.root_of(host).is_none();
+            (is_blind && !layout.has_data(host)).then(|| Failure::OutOfReach {
+                what: format!(
+                    "{host} has nothing on its disk, and this backend cannot see whether it keeps \
+                     data elsewhere; run it in virtual time"
+                ),
+            })
         })
     }
 
@@ -77,6 +91,21 @@ impl Missed {
             })
         })
     }
+}
+
+/// The files in `{shared}` that only the user's client can have written.
+fn kept_by_clients(layout: &Layout, disks: &Disks) -> Vec<PathBuf> {
+    let scenario = layout.scenario();
+    let has_others = scenario.command().is_some() || scenario.actions().next().is_some();
+    if has_others || layout.system().client().run.is_none() {
+        return Vec::new();
+    }
+
+    let of_servers: BTreeSet<_> =
+        layout.hosts().flat_map(|host| disks.changed_outside(host)).collect();
+    let mut files = layout.changed_beside_data(Endpoint::Clients);
+    files.retain(|file| !of_servers.contains(file));
+    files
 }
 
 /// Advice for the first hermetic node that may have put its data in the wrong place.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use checker::text::printable;
+use testbed::run::result::crash::begins_crash;
 
 /// Number of lines at the end of a log that are shown.
 const LINES_SHOWN: usize = 5;
@@ -14,32 +15,8 @@ const CRASHES_SHOWN: usize = 2;
 /// Maximum number of lines of the message of a crash, after its first.
 const FURTHER_LINES_MAX: usize = 3;
 
-/// Texts in the first line of a crash: of Rust, Go, the JVM, .NET, C++, C, Redis and PostgreSQL.
-const CRASH_MARKS: [&str; 11] = [
-    "panicked at",
-    "panic: ",
-    "fatal error: ",
-    "Exception in thread ",
-    "Caused by: ",
-    "Unhandled exception",
-    "terminate called",
-    "Assertion `",
-    "ASSERTION FAILED",
-    "crashed by signal",
-    "PANIC: ",
-];
-
 /// The beginnings of lines that belong to a backtrace.
 const BACKTRACE_MARKS: [&str; 5] = ["at ", "from ", "goroutine ", "stack backtrace", "note: run"];
-
-fn begins_crash(line: &str) -> bool {
-    // Python and JavaScript begin the line with the type of the exception, and Ruby ends it so.
-    let first_word = line.split(' ').next().unwrap_or_default();
-    first_word.ends_with("Error:")
-        || first_word.ends_with("Exception:")
-        || line.ends_with("Error)")
-        || CRASH_MARKS.iter().any(|mark| line.contains(mark))
-}
 
 fn is_backtrace(line: &str) -> bool {
     BACKTRACE_MARKS.iter().any(|mark| line.trim_start().starts_with(mark))

@@ -61,7 +61,7 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
     // Saved runs and caches change from run to run, and the sandbox has the data of all machines.
     let files = Subject::files(scenario).into_iter().chain(scenario.system().dir.clone());
     let needed = Vec::from_iter(files.flat_map(fs::canonicalize).chain(home).chain([here.clone()]));
-    let caches = [Cache::Setup, Cache::Findings].into_iter().filter_map(Cache::dir);
+    let caches = [Cache::Setup, Cache::Findings, Cache::Survey].into_iter().filter_map(Cache::dir);
     let ours = scenario.sut.hidden.iter().cloned().chain(caches).chain([sandbox.to_owned()]);
     for dir in ours.map(|dir| real_path(&dir)) {
         if !needed.iter().any(|path| path.starts_with(&dir)) {

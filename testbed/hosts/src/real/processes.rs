@@ -182,6 +182,11 @@ impl Hosts for Processes {
         self.isolation.get(&host).map(Isolation::changed_files).unwrap_or_default()
     }
 
+    #[cfg(target_os = "linux")]
+    fn packets_of_clients(&self) -> Option<u64> {
+        self.router.as_ref().map(Router::own_packets)
+    }
+
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
         self.signal_all(host, self.running.lock().get(&host).map_or(&[], Vec::as_slice), signal);
         Ok(())

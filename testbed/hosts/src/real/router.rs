@@ -12,6 +12,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -47,6 +48,7 @@ type Links = Arc<Mutex<BTreeMap<(Ipv4Addr, Ipv4Addr), Link>>>;
 pub struct Router {
     namespaces: BTreeMap<Ipv4Addr, File>,
     links: Links,
+    own_packets: Arc<AtomicU64>,
     seed: u64,
     forwarding: Option<ForwarderThread>,
 }
@@ -79,7 +81,10 @@ impl Router {
         }
 
         let links = Links::default();
+        let own_packets = Arc::<AtomicU64>::default();
         let forwarder = Forwarder {
+            own,
+            own_packets: own_packets.clone(),
             devices,
             links: links.clone(),
             started: Instant::now(),
@@ -90,7 +95,13 @@ impl Router {
         let (stop, stopped) = oneshot::channel();
         let forward = move || runtime.block_on(forwarder.run(stopped));
         let thread = thread::Builder::new().name("router".to_owned()).spawn(forward)?;
-        Ok(Self { namespaces, links, seed, forwarding: Some(ForwarderThread { stop, thread }) })
+        let forwarding = Some(ForwarderThread { stop, thread });
+        Ok(Self { namespaces, links, own_packets, seed, forwarding })
+    }
+
+    /// Number of packets from the address `own` so far.
+    pub(super) fn own_packets(&self) -> u64 {
+        self.own_packets.load(Ordering::Relaxed)
     }
 
     /// Calls a function in the namespace of a host. Its sockets and processes stay there.
@@ -166,6 +177,9 @@ struct Forwarder {
     waiting: BTreeMap<(Instant, u64), DelayedPacket>,
     /// Number of packets so far.
     packets: u64,
+    /// The address of the clients, and the number of their packets.
+    own: Ipv4Addr,
+    own_packets: Arc<AtomicU64>,
 }
 
 struct DelayedPacket {
@@ -226,6 +240,7 @@ impl Forwarder {
     fn route(&mut self, from: Ipv4Addr, packet: &[u8]) {
         self.packets += 1;
         let Some(to) = destination(packet) else { return };
+        self.own_packets.fetch_add((from == self.own).into(), Ordering::Relaxed);
         let mut links = self.links.lock();
         let Some(link) = links.get_mut(&(from, to)) else {
             drop(links);

@@ -129,6 +129,10 @@ impl Cluster for StdioCluster {
         self.servers.now()
     }
 
+    fn is_real_time(&self) -> bool {
+        self.servers.is_real_time()
+    }
+
     fn stamp(&self) -> u64 {
         self.servers.stamp()
     }

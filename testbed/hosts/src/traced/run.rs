@@ -6,9 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use checker::text::printable;
 use testbed::plan::Plan;
 use testbed::run::cost::CallCounts;
 use testbed::run::repeat::Inputs;
+use testbed::run::result::crash::PLACE_LABEL;
 use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::until::Until;
@@ -30,6 +32,9 @@ use crate::host::layout::Layout;
 use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::host::sandbox::Sandbox;
+
+const FOREIGN_FILE: &str = "a program could not change a file that has another user or group than \
+                            yours; use a copy that is yours";
 
 pub(super) fn probe() -> Result<(), NoVirtualTime> {
     tracer::probe_network().map_err(NoVirtualTime::Servers)
@@ -175,6 +180,15 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.printed = driver.take_printed();
     result.claims.append(&mut driver.exits);
     result.wire = driver.take_wire(machines.layout());
+    result.has_contact = Some(result.wire.times_of_clients().next().is_some());
+    result.interference = driver.tracer.has_met_foreign_file().then_some(FOREIGN_FILE);
+    result.denied = driver.tracer.all_denied();
+
+    for (host, place) in driver.tracer.crash_places() {
+        for message in result.failures.iter_mut().filter_map(|failure| failure.exit_message(host)) {
+            *message += &format!("\n{PLACE_LABEL}{}", printable(place));
+        }
+    }
 
     if let (Some(path), Err(error)) = (&backend.call_log, driver.tracer.flush_log()) {
         result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });

@@ -89,7 +89,7 @@ fn rate(scenario: &mut Scenario, style: Style, rng: &mut StdRng) {
     // A wrong answer often comes several failovers late. More clients keep up the rate meanwhile.
     if matches!(style, Style::Storm | Style::Ambush) && rng.random_ratio(3, 4) {
         let deadline =
-            (3 * workload.deadline).min(workload.recovery_timeout / 3).max(workload.deadline);
+            (3 * workload.deadline).min(workload.usual_recovery() / 3).max(workload.deadline);
         workload.availability_timeout += deadline - workload.deadline;
         workload.deadline = deadline;
         workload.clients = (2 * workload.clients).min(1000);

@@ -101,6 +101,7 @@ impl Composer<'_> {
                 None => self.mixed(most),
             },
             Style::Absence => vec![self.absence()],
+            Style::Storm if self.tests_majority() => vec![self.long_partition()],
             Style::Storm => vec![self.storm(), self.sometimes(0.5, Self::network)],
             Style::Ambush => {
                 vec![self.failovers(), self.ambushes(), self.sometimes(0.75, Self::network)]
@@ -204,6 +205,23 @@ impl Composer<'_> {
         let fault = self.generator.fault(kind);
         let slower = Rhythm { length: 1.5 * length, period: 1.5 * period.max(length) };
         self.generator.burst(&fault, slower)
+    }
+
+    /// Whether this seed tests `majority_serves`, which takes longer faults than all others.
+    fn tests_majority(&mut self) -> bool {
+        self.generator.scenario.checks().has_majority_serves()
+            && self.allowed.contains(&Partition)
+            && self.generator.rng.random_ratio(2, 3)
+    }
+
+    /// One partition for most of the run. A leader that hears nothing is the hardest to replace.
+    fn long_partition(&mut self) -> Part {
+        let leader = self.generator.translate(Target::shard(0, Pick::Leader));
+        let deaf = Fault::OneWay { from: Target::ALL.into(), to: Some(leader.into()) };
+        let cut = if self.generator.rng.random() { deaf } else { self.generator.partition() };
+
+        let Generator { earliest_ms, latest_ms, .. } = self.generator;
+        vec![between(cut, earliest_ms + (latest_ms - earliest_ms) / 10, latest_ms)]
     }
 
     /// Takes each leader away for longer than a timeout, and then leaves as long for the recovery.

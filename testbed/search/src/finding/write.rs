@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use checker::text::quoted;
 use serde_json::{Value, json};
+use testbed::cluster::TestStatus;
 
 use super::flags::{self, Portable};
 use super::{
@@ -154,7 +155,12 @@ impl Draft<'_> {
             |index: &usize| fired.iter().any(|fault| fault.is_like(&scenario.faults[*index]));
         let cuts_power = scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power());
         let has_asserted = report.assertions.failed().next().is_some();
+        let failed = result.tests.iter().filter(|case| {
+            case.status == TestStatus::Failed && Some(&*case.name) == self.finding.test_name()
+        });
+        let redaction = Redaction::of(scenario);
         Test {
+            failed_cases: failed.map(|case| redaction.text(&case.id)).collect(),
             file: file.to_owned(),
             rate,
             needed_faults: (0..scenario.faults.len()).filter(is_needed).collect(),

@@ -52,8 +52,11 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
     });
 
     let default = WorkloadSettings::default_of(scenario.variant().client());
+    let script = Vec::from_iter(steps);
+    let keys_used = script.iter().map(|step| key_number(&step.key) + 1);
     let workload = WorkloadSettings {
-        script: steps.collect(),
+        keys: keys_used.fold(scenario.workload.keys, u32::max),
+        script,
         together: false,
         readers: 0, // A script says who reads.
         skip: Duration::ZERO,

@@ -76,7 +76,8 @@ pub(super) fn crash_of_all(scenario: &Scenario) -> Option<Scenario> {
     });
 
     // The nodes stay down, so that no later write covers a loss.
-    let start = Start::At(LEAD_IN);
+    let pace = scenario.workload.pace;
+    let start = Start::At(LEAD_IN * pace);
     let crash = ScheduledFault {
         start,
         point: None,
@@ -86,7 +87,7 @@ pub(super) fn crash_of_all(scenario: &Scenario) -> Option<Scenario> {
         end: End::WithTheWorkload,
     };
     let mut small = Scenario { faults: vec![crash], ..busier(scenario, 1.0) };
-    set_duration(&mut small, LEAD_IN + Duration::from_secs(1));
+    set_duration(&mut small, (LEAD_IN + Duration::from_secs(1)) * pace);
     may_rearrange(&small).then_some(small)
 }
 
@@ -104,10 +105,11 @@ pub(super) fn rounds(scenario: &Scenario, count: usize, rounds: usize) -> Option
     }
 
     let mut faults = Vec::new();
-    let mut begin = LEAD_IN;
-    for (round, pace) in PACES.into_iter().cycle().take(rounds).enumerate() {
+    let pace = scenario.workload.pace;
+    let mut begin = LEAD_IN * pace;
+    for (round, percent) in PACES.into_iter().cycle().take(rounds).enumerate() {
         let paced =
-            |time: Duration| candidates::nearest(time * pace / 100, Duration::from_millis(1));
+            |time: Duration| candidates::nearest(time * percent / 100, Duration::from_millis(1));
         let mut end = begin;
         for scheduled in &last {
             let at = begin + paced(scheduled.due() - last[0].due());
@@ -122,8 +124,8 @@ pub(super) fn rounds(scenario: &Scenario, count: usize, rounds: usize) -> Option
             faults.push(moved);
         }
 
-        begin = end + AFTERMATH;
-        if begin > LAST_ROUND {
+        begin = end + AFTERMATH * pace;
+        if begin > LAST_ROUND * pace {
             break;
         }
     }
@@ -131,7 +133,7 @@ pub(super) fn rounds(scenario: &Scenario, count: usize, rounds: usize) -> Option
     // Two faults of one kind may not have overlapped, and together they could be too harsh.
     for scheduled in background.into_iter().rev() {
         if faults.iter().all(|other| other.fault.kind() != scheduled.fault.kind()) {
-            let start = Start::At(scheduled.due().min(LEAD_IN));
+            let start = Start::At(scheduled.due().min(LEAD_IN * pace));
             faults.insert(0, ScheduledFault { start, end: End::WithTheWorkload, ..scheduled });
         }
     }
@@ -157,7 +159,7 @@ pub(super) fn relaxed(scenario: &Scenario) -> Scenario {
 pub(super) fn busier(scenario: &Scenario, factor: f64) -> Scenario {
     let mut busier = scenario.clone();
     let workload = &mut busier.workload;
-    let least = (BUSY_RATE / f64::from(workload.clients)).ceil();
+    let least = (BUSY_RATE / f64::from(workload.clients)).ceil() / f64::from(workload.pace);
     workload.ops_per_second = (workload.ops_per_second * factor).max(least);
     busier
 }

@@ -275,7 +275,7 @@ impl Shrinker<'_> {
             (!script.is_empty()).then_some(candidate)
         });
 
-        if let Symptom::Violated(guarantee) = &self.symptom
+        if let Symptom::Violated(guarantee, _) = &self.symptom
             && let Some(verdict) = self.report.verdict(*guarantee)
             && let Some(candidate) = candidates::about_the_evidence(&self.best, verdict)
         {

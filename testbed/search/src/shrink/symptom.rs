@@ -19,10 +19,10 @@ pub fn main_symptom(scenario: &Scenario, report: &SeedReport) -> Option<Symptom>
             judge.failure(failure) == Outcome::Fail && !failure.is_vacuous()
         }
         Symptom::Unknown(_) => true,
-        Symptom::Violated(_) | Symptom::Asserted(_) => false,
+        Symptom::Violated(..) | Symptom::Asserted(_) => false,
     };
 
-    let violation = main_violation(scenario, report).map(Symptom::Violated);
+    let violation = main_violation(scenario, report).map(|check| Symptom::violation(check, report));
     violation.or_else(|| Symptom::all(report).find(is_worth_shrinking))
 }
 
@@ -41,6 +41,7 @@ fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
     violated.into_iter().min_by_key(|&check| {
         let expected = scenario.promises().expected(check);
         let preferences = [
+            !Judge::of(scenario).is_known(&Symptom::violation(check, report)),
             // To a user, a broken promise matters most.
             !profile.is_built_in && expected == Expectation::Holds,
             // Without the logs as evidence, a lost write is one that clients have seen, and
@@ -57,7 +58,7 @@ fn main_violation(scenario: &Scenario, report: &SeedReport) -> Option<Check> {
 /// Expectations of a scenario that must show the symptom.
 pub(super) fn expectations(symptom: &Symptom, variant: Name) -> Expectations {
     let (check, expected) = match symptom {
-        Symptom::Violated(guarantee) => (*guarantee, Expectation::Violated),
+        Symptom::Violated(guarantee, _) => (*guarantee, Expectation::Violated),
         Symptom::Unknown(guarantee) => (*guarantee, Expectation::Holds),
         // A run without recovery fails only if its scenario expects recovery.
         Symptom::Failed(Failure::NotRecovered { shard: Some(_), .. }) => {

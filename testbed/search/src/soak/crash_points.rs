@@ -100,8 +100,9 @@ impl<'a> CrashPoints<'a> {
         }
 
         let short = Arc::new(runs::short(planner, &points.generator, seed));
-        let (report, result) = run_plan(backend, &Plan::new(short.clone(), seed));
-        check_works(&short, &report)?;
+        let plan = Plan::new(short.clone(), seed);
+        let (report, result) = run_plan(backend, &plan);
+        check_works(backend, config, &plan, &report, &result)?;
 
         let mut steps = steps::of_workload(&short, &result.calls);
         steps.retain(|step| points.is_wanted(step.made.host.with_peers(), step.made.kind.call));
@@ -148,10 +149,9 @@ impl<'a> CrashPoints<'a> {
 
     /// Whether the runs that list points are worth their time.
     fn may_have_any(&self, survey: &Survey) -> bool {
-        let mut all = survey.of_services.iter().chain([(&Target::ALL, survey)]);
         !self.is_beside_steps()
-            || all.any(|(hosts, seen)| {
-                seen.calls.iter().any(|kind| self.is_wanted(*hosts, kind.call))
+            || victims::all(&self.file.scenario).any(|hosts| {
+                survey.of(hosts).calls.iter().any(|kind| self.is_wanted(hosts, kind.call))
             })
     }
 

@@ -22,11 +22,11 @@ use testbed::run::runner::run_plan;
 use testbed::spec::scenario::{Origin, Scenario};
 use testbed::wording;
 use testbed::wording::Wording;
-use testbed::workload::Check;
 
 use super::dir::{self, Repeat};
 use super::tally::{FailureGroup, Tally};
 use super::{Config, Control, Trial};
+use crate::aborted;
 use crate::finding::{Draft, Evidence, Finding};
 use crate::rate::Rate;
 use crate::second_run;
@@ -65,15 +65,14 @@ impl Config {
     }
 }
 
-/// The causes of a failed run that may be different bugs: each assertion, each test, and the first
-/// of all others.
+/// The causes of a failed run that may be different bugs: each assertion, test and crash, and the
+/// first of all others.
 fn distinct_causes(judge: Judge<'_>, report: &SeedReport) -> Vec<Symptom> {
     let mut has_other = false;
     let mut causes = judge.causes(report);
     causes.retain(|symptom| match symptom {
         Symptom::Asserted(_) => true,
-        Symptom::Violated(check) if *check == Check::ASSERTIONS => false,
-        Symptom::Failed(failure) if failure.is_of_command() => true,
+        Symptom::Failed(failure) if failure.is_of_command() || failure.crash().is_some() => true,
         _ => !std::mem::replace(&mut has_other, true),
     });
     causes
@@ -98,7 +97,11 @@ pub(super) struct Triage<'a> {
 
 impl Triage<'_> {
     /// Counts a run that has shown nothing. The first one for each reason is saved.
-    pub(super) fn note_inconclusive(&self, report: &SeedReport) -> Result<(), Error> {
+    pub(super) fn note_inconclusive(
+        &self,
+        report: &SeedReport,
+        result: &RunResult,
+    ) -> Result<(), Error> {
         let judge = Judge::of(&self.trial.plan.scenario);
         let causes = judge.causes(report);
         let symptom = causes.iter().find(|cause| judge.is_serious(cause)).unwrap_or(&causes[0]);
@@ -118,6 +121,11 @@ impl Triage<'_> {
             if matches!(symptom, Symptom::Failed(Failure::NeedsRealTime { .. })) {
                 runs.lines.push("to test without virtual time, pass --real-time".to_owned());
             }
+        }
+        if runs.is_error || runs.count == 1 {
+            let kept =
+                aborted::keep(self.backend, &self.config.out, &self.trial.plan, report, result);
+            runs.lines.extend(kept.filter(|_| runs.count == 1));
         }
         Ok(())
     }
@@ -165,12 +173,13 @@ impl Triage<'_> {
         // A lost order is not a lost payment, but a crash is the same under any workload.
         let has_several = !tally.workloads.is_empty();
         let workload = |symptom: &Symptom| {
-            (has_several && matches!(symptom, Symptom::Violated(check) if !check.is_required()))
+            (has_several && matches!(symptom, Symptom::Violated(check, _) if !check.is_required()))
                 .then(|| self.trial.plan.scenario.workload.kind.to_string())
         };
+        let redaction = Redaction::of(&self.trial.plan.scenario);
         let known = |symptom: &Symptom| {
             tally.distinct.iter().position(|known| {
-                known.what == symptom.name()
+                known.what == redaction.text(&symptom.name())
                     && known.workload == workload(symptom)
                     && known.needs.iter().all(|needs| needs.is_subset(&faults))
             })
@@ -191,8 +200,8 @@ impl Triage<'_> {
         let dir = self.dir(&finding);
         let index = begun.unwrap_or(tally.distinct.len());
         if begun.is_none() {
-            let what = symptom.name();
-            let why = Redaction::of(&self.trial.plan.scenario).text(&finding.why);
+            let what = redaction.text(&symptom.name());
+            let why = redaction.text(&finding.why);
             let lines = vec![why, format!("in {}", dir.display())];
             tally.distinct.push(FailureGroup {
                 what,
@@ -367,6 +376,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     {
         lines.push(format!("  crash state: {state}"));
     }
+    lines.extend(shrunk.result.note_on_denied_calls().map(|note| format!("note: {note}")));
     lines.extend(wording::hint_of_loss(&shrunk.scenario).map(|hint| format!("note: {hint}")));
     lines
 }

@@ -8,8 +8,9 @@ use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::run::effect::fired;
-use testbed::run::result::{RunResult, SeedReport};
-use testbed::run::runner::{check_not_aborted, run_plan};
+use testbed::run::redaction::Redaction;
+use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::runner::run_plan;
 use testbed::seed::stream;
 use testbed::spec::scenario::{CrashState, Scenario, Start};
 use testbed::spec::system::DiskModel;
@@ -101,7 +102,9 @@ impl Triage<'_> {
         let stricter = Scenario { disk_model: Some(model), crash_state, ..scenario };
         let plan = Plan::new(stricter, self.trial.plan.seed);
         let (report, result) = run_plan(self.backend, &plan);
-        check_not_aborted(&report)?;
+        if report.failures.contains(&Failure::Interrupted) {
+            return Err(Error::Interrupted);
+        }
 
         if Judge::of(&plan.scenario).run(&report).outcome != Outcome::Fail {
             return Ok(None);
@@ -114,7 +117,7 @@ impl Triage<'_> {
     fn note_stricter(&self, Failed { trial, report, .. }: &Failed) -> Result<(), Error> {
         let symptom = &Judge::of(&trial.plan.scenario).causes(report)[0];
         let model = trial.plan.scenario.disk_model();
-        let what = symptom.name();
+        let what = Redaction::of(&trial.plan.scenario).text(&symptom.name());
 
         let failures = &mut self.tally.lock().stricter;
         match failures.iter_mut().find(|known| known.model == model && known.what == what) {

@@ -72,6 +72,22 @@ impl Tally {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));
             row("timeouts", format!("{timeouts}, in the first run"));
+        } else if self.assumes_timeout {
+            row("timeouts", "none seen, so the faults aim at 1 s".to_owned());
+        }
+        if let Some(failover) = self.failover {
+            let mut text = format!("takes {}", seconds(nanoseconds(failover)));
+            if self.pace > 1 {
+                text += &format!(", so the runs are {} times as long", self.pace);
+            }
+            row("failover", text);
+        }
+        if self.late_runs > 0 {
+            let runs = counted(self.late_runs as usize, "run");
+            row("late", format!("in {runs}; the recovery took up to {} s", self.latest.as_secs()));
+        }
+        for (name, runs) in &self.listed {
+            row("known", format!("in {}: {name}", counted(*runs as usize, "run")));
         }
 
         let total = self.fault_count();

@@ -12,7 +12,8 @@ use testbed::run::assertions::Assertions;
 use testbed::run::commands;
 use testbed::run::cost::CallCounts;
 use testbed::run::effect::fired;
-use testbed::run::result::{RunResult, SeedReport};
+use testbed::run::redaction::Redaction;
+use testbed::run::result::{RunResult, SeedReport, Symptom};
 use testbed::spec::scenario::{Call, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
@@ -52,6 +53,18 @@ pub struct Tally {
     pub(super) commands: BTreeMap<String, Option<u64>>,
     /// The timeouts that the first run has shown.
     pub timeouts: BTreeSet<Duration>,
+    /// Whether it has shown none, so that the faults aim at a usual one.
+    pub(super) assumes_timeout: bool,
+    /// The time that a failover takes.
+    pub failover: Option<Duration>,
+    /// The factor by which the runs are stretched for that.
+    pub(super) pace: u32,
+    /// Whether the faults should cause failovers.
+    pub(super) expects_failover: bool,
+    /// Number of runs in which the system has recovered late.
+    pub late_runs: u64,
+    /// The longest time that it has taken.
+    pub(super) latest: Duration,
     /// Number of faults that have fired, by their names.
     pub faults: BTreeMap<String, u64>,
     /// Number of those that were at a point.
@@ -82,8 +95,10 @@ pub struct Tally {
     pub found: u64,
     /// Their failures, each once.
     pub distinct: Vec<FailureGroup>,
-    /// Number of runs with a known failure, for each violated check.
+    /// Number of runs with a known failure, for each check or kind of failure.
     pub known: BTreeMap<String, u64>,
+    /// Number of runs with each of the failures that `known_failures` lists, by its name.
+    pub(super) listed: BTreeMap<String, u64>,
     /// The violations that the scenarios expect.
     pub(super) expected: Vec<ExpectedViolation>,
     /// Number of runs in which the file of a failure has passed with its own seed.
@@ -200,7 +215,7 @@ impl Tally {
         }
 
         self.coverage.add(&fired(&trial.plan.scenario, &result.events), &result.events);
-        self.leader_changes += leader_changes(&result.events);
+        self.leader_changes += leader_changes(result);
         if trial.plan.scenario.topology().services().next().is_none() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
             self.writes_files = self.writes_files.max(writes);
@@ -215,6 +230,15 @@ impl Tally {
             for check in judgement.failed_checks {
                 *self.known.entry(check).or_default() += 1;
             }
+        }
+
+        for symptom in Symptom::all(report).filter(|symptom| judge.is_known(symptom)) {
+            let name = Redaction::of(&trial.plan.scenario).text(&symptom.name());
+            *self.listed.entry(name).or_default() += 1;
+        }
+        if let Some(late) = report.late {
+            self.late_runs += 1;
+            self.latest = self.latest.max(late);
         }
 
         // The other rules are about seeds, and all crash points share one.
@@ -274,6 +298,7 @@ impl Tally {
             operations: self.operations.clone(),
             faults: self.faults.clone(),
             crash_points_missed: self.crash_points_missed,
+            lacks_failover: self.expects_failover && self.leader_changes == 0,
         }
     }
 }
@@ -286,11 +311,18 @@ struct LeaderObservation {
 }
 
 /// Counts how often a group was seen with another leader than before.
-fn leader_changes(events: &[NodeEvent]) -> u64 {
-    // Nodes that report their roles show all changes. Of others, only faults have asked who leads.
-    let mut sightings: Vec<_> = events.iter().filter_map(reported_leader).collect();
+fn leader_changes(result: &RunResult) -> u64 {
+    // Nodes that report their roles show all changes. The others are only asked at times.
+    let mut sightings: Vec<_> = result.events.iter().filter_map(reported_leader).collect();
     if sightings.is_empty() {
-        sightings.extend(events.iter().filter_map(targeted_leader));
+        let claims = result.claims.iter().filter(|claim| claim.leads);
+        sightings.extend(claims.map(|claim| LeaderObservation {
+            group: claim.group.to_string(),
+            node: Some(claim.node),
+        }));
+    }
+    if sightings.is_empty() {
+        sightings.extend(result.events.iter().filter_map(targeted_leader));
     }
 
     let mut leaders = BTreeMap::new();

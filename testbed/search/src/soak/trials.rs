@@ -9,7 +9,7 @@ use std::sync::Arc;
 use testbed::error::Error;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{ScenarioFile, ScheduledFault};
+use testbed::spec::scenario::{FaultKind, ScenarioFile, ScheduledFault, Target};
 
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
@@ -53,9 +53,13 @@ impl<'a> Trials<'a> {
         for planner in of_seeds {
             let scenario = &planner.file.scenario;
             if let Some(survey) = planner.survey() {
-                tally.timeouts.extend(&survey.timeouts);
+                tally.timeouts.extend(survey.timeouts.iter().map(|time| *time * planner.pace()));
+                tally.assumes_timeout |= survey.timeouts.is_empty() && scenario.command().is_none();
+                tally.expects_failover |= survey.knows_leaders && should_fail_over(planner);
                 tally.coverage.expect(scenario);
             }
+            tally.failover = tally.failover.max(planner.failover());
+            tally.pace = tally.pace.max(planner.pace());
             if scenario.profile().is_built_in {
                 continue;
             }
@@ -132,6 +136,17 @@ impl<'a> Trials<'a> {
         }
         Ok(None)
     }
+}
+
+/// Whether the drawn faults take leaders away from a system that should replace them.
+fn should_fail_over(planner: &Planner<'_>) -> bool {
+    let scenario = &planner.file.scenario;
+    let kinds = planner.repertoire.kinds_at(scenario, Target::ALL);
+    [FaultKind::Partition, FaultKind::Pause, FaultKind::Kill]
+        .iter()
+        .any(|kind| kinds.contains(kind))
+        && planner.repertoire.limits.at_steps.is_none()
+        && (planner.failover().is_some() || scenario.can_lose() > 0)
 }
 
 impl Lane<'_> {

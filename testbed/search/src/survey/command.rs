@@ -9,6 +9,7 @@ use testbed::spec::scenario::{Call, CallKind, Scenario, Target};
 use testbed::spec::system::Source;
 
 use super::{Step, Survey};
+use crate::observer::Observer;
 
 /// Time after a message of the command in which the calls of the system count as its effects.
 const EFFECTS_LAST: Duration = Duration::from_secs(2);
@@ -44,7 +45,7 @@ fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
     }
 
     let first = Scenario { id: "survey".to_owned(), ..scenario.clone() };
-    let result = super::run_aside(backend, &Plan::new(first, seed));
+    let result = Observer::new(backend).run(&Plan::new(first, seed));
 
     // The last command of a template meets no faults, so its two events do not count.
     let has_last = scenario.templates().is_some_and(|all| all.timeline(seed).last.is_some());

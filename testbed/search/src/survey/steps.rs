@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use testbed::cluster::messages::Party;
 use testbed::cluster::wire::{Transfer, Wire};
 use testbed::spec::pattern::Pattern;
@@ -22,7 +23,7 @@ const WORDS_MAX: usize = 4;
 const STEPS_MAX: usize = 40;
 
 /// Requests that are alike, such as one SQL statement with any values.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
     /// The senders: all nodes, a service, or the clients.
     pub from: Target,

@@ -6,6 +6,9 @@ use std::process::ExitStatus;
 
 use nix::libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP, SIGXFSZ};
 use nix::sys::ptrace;
+use nix::unistd::Pid;
+use procfs_core::FromRead as _;
+use procfs_core::process::{MMapPath, MemoryMaps};
 
 use super::Tracee;
 use super::thread::Number;
@@ -30,6 +33,8 @@ struct ErrorSignal {
     id: u64,
     signal: i32,
     thread: Number,
+    /// The instruction that has caused it.
+    place: Option<String>,
 }
 
 impl ErrorSignals {
@@ -47,6 +52,16 @@ impl ErrorSignals {
     }
 }
 
+/// The file and the offset of the instruction at which a thread has stopped.
+fn instruction_of(thread: Pid) -> Option<String> {
+    let address = ptrace::getregs(thread).ok()?.rip;
+    let maps = MemoryMaps::from_file(format!("/proc/{thread}/maps")).ok()?;
+    let map = maps.into_iter().find(|map| (map.address.0..map.address.1).contains(&address))?;
+
+    let MMapPath::Path(file) = map.pathname else { return None };
+    Some(format!("{}+{:#x}", file.file_name()?.display(), address - map.address.0 + map.offset))
+}
+
 impl Tracee {
     /// Lets a thread get the signal at which it has stopped.
     pub(crate) fn deliver(&mut self, thread: Number, signal: i32, cluster: &mut Cluster) {
@@ -56,13 +71,19 @@ impl Tracee {
         }
 
         let number = self.thread(thread).process;
+        let pid = self.thread(thread).pid;
         let id = self.draw((number, self.processes[&number].errors.count));
         let process = self.processes.get_mut(&number).expect("the process lives");
         if process.errors.count == 0 {
             process.errors.are_routine = Language::of(process.pid) == Language::Java;
         }
         process.errors.count += 1;
-        process.errors.open = Some(ErrorSignal { id, signal, thread });
+
+        // A handler may print a report, and then raise a signal itself.
+        let earlier = process.errors.open.take().and_then(|open| open.place);
+        let is_faulty = signal != SIGABRT && !process.errors.are_routine;
+        let place = earlier.or_else(|| is_faulty.then(|| instruction_of(pid))?);
+        process.errors.open = Some(ErrorSignal { id, signal, thread, place });
 
         if cluster.crashes.wanted.contains(&id) {
             let marked = Some(self.thread(thread).inner_id);
@@ -81,6 +102,9 @@ impl Tracee {
         if let Some(id) = errors.cause_of(status) {
             let crash = Crash { id, time: cluster.now, seed: self.seed };
             cluster.crashes.note(self.machine, &self.name, crash);
+
+            let place = errors.open.as_ref().and_then(|open| open.place.clone());
+            cluster.crash_places.extend(place.map(|place| (self.machine, place)));
         }
     }
 

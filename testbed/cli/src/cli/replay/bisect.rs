@@ -104,7 +104,8 @@ impl BisectFlags {
         let symptom = match &self.guarantee {
             Some(name) => {
                 let check = scenario.workload.kind.check(name);
-                Some(Symptom::Violated(check.map_err(|error| Error::Usage(error.to_string()))?))
+                let check = check.map_err(|error| Error::Usage(error.to_string()))?;
+                Some(Symptom::violation(check, report))
             }
             None => finding
                 .and_then(|saved| Symptom::named(&saved.manifest.finding.what, report))

@@ -92,7 +92,7 @@ fn a_violation_shrinks_to_the_fault_and_the_operation_that_it_needs() {
 
     for crowded in [costly, cheap] {
         let small = shrunk(flaw, &crowded, None).unwrap();
-        assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into()));
+        assert_eq!(small.symptom, Symptom::Violated(Guarantee::Linearizable.into(), None));
         assert!(small.is_finished);
 
         let after = small.after;

@@ -1,12 +1,15 @@
 //! Finds the failed tests in the output of a test runner, and the lines that say why.
 //!
-//! The exit code is the verdict. The output names a failure, and shows when a command has tested
-//! nothing or contradicts its exit code.
+//! The exit code is the verdict, and no text turns a pass into a failure or back. The output names
+//! a failure. Only the runner's own count of its tests can show that a pass says nothing.
 
 use std::sync::LazyLock;
 
 use checker::text::{printable, shortened};
 use regex_lite::Regex;
+
+use crate::cluster::TestCase;
+use crate::cluster::TestStatus::{self, Failed, Passed, Skipped};
 
 /// Maximum number of lines of an excerpt, and of characters of a line.
 const LINES_MAX: usize = 12;
@@ -16,28 +19,35 @@ const LINE_CHARS_MAX: usize = 240;
 const DETAILED_TESTS: usize = 3;
 const BRIEF_LINES: usize = 2;
 
-/// What the resolvers of C, Python, Go, Rust, Java and Node.js say if a lookup fails.
-const LOOKUP_ERRORS: [&str; 6] =
-    ["name resolution", "gaierror", "lookup ", "resolve host", "UnknownHost", "EAI_AGAIN"];
-
-/// Patterns of the lines in which Python and Node.js say that a script or a module is missing.
-const MISSING_CODE: [&str; 3] = [
-    r"^(E +)?ModuleNotFoundError: ",
-    r"^\S*python[\d.]*: (can't open file|No module named) ",
-    r"^Error: Cannot find module ",
+/// The lines in which runners list their tests, with the groups `id` and `name`. The first pattern
+/// that matches counts.
+const LISTED: [(&str, TestStatus); 12] = [
+    // The Test Anything Protocol
+    (r"^(?:not )?ok \d+ (?:- )?(?<id>(?<name>[^#]*?)) ?# (?i:skip|todo)", Skipped),
+    (r"^ok \d+ (?:- )?(?<id>(?<name>[^#]+?))(?: #.*)?$", Passed),
+    (r"^not ok \d+ (?:- )?(?<id>(?<name>[^#]+))$", Failed),
+    // Go
+    (r"^ *--- SKIP: (?<id>(?<name>[^/ ]+)\S*) \(", Skipped),
+    (r"^ *--- PASS: (?<id>(?<name>[^/ ]+)\S*) \(", Passed),
+    (r"^ *--- FAIL: (?<id>(?<name>[^/ ]+)\S*) \(", Failed),
+    // Rust
+    (r"^test (?<id>(?<name>.+?))(?: - should panic)? \.\.\. ignored", Skipped),
+    (r"^test (?<id>(?<name>.+?))(?: - should panic)? \.\.\. ok$", Passed),
+    (r"^test (?<id>(?<name>.+?))(?: - should panic)? \.\.\. FAILED$", Failed),
+    // unittest
+    (r"^\w+ \((?<id>(?<name>[\w.]+))\) \.\.\. (?:skipped|expected failure)", Skipped),
+    (r"^\w+ \((?<id>(?<name>[\w.]+))\) \.\.\. ok$", Passed),
+    (r"^\w+ \((?<id>(?<name>[\w.]+))\) \.\.\. (?:FAIL|ERROR)$", Failed),
 ];
 
-/// Patterns of the lines that may follow such an error without reporting another one.
-const ERROR_TRAILERS: [&str; 4] = [
-    // The stack trace of Node.js.
-    r"^(\s|Require stack:|- /|\}$|Node\.js v)",
-    // A package of Python raises the error again, in its own words.
-    r"^(Traceback |The above exception |During handling |(E +)?ImportError: )",
-    // pytest names the place.
-    r"^> |^\S+:\d+: (ModuleNotFound|Import)Error$",
-    // A wrapper passes the exit code on.
-    r"^(make(\[\d+\])?:|npm) ",
-];
+/// The last lines of Rust, Go, TAP and pytest if they have run no test.
+const NONE_PASSED: &str = concat!(
+    r"^test result: ok\. 0 passed; 0 failed;|^testing: warning: no tests to run$|^1\.\.0( #.*)?$|",
+    r"^(=+ )?(\d+ (skipped|deselected|warnings?),? )+in [\d.]+s( =+)?$"
+);
+
+/// Those of Rust and pytest if they have.
+const SOME_PASSED: &str = r"^(test result: ok\. |=+ )?[1-9]\d* passed\b";
 
 /// How a test runner reports a failed test. All fields are regular expressions for a line.
 struct Format {
@@ -56,7 +66,7 @@ const FORMATS: [Format; 7] = [
         end: r"^(=+|-+) .* (=+|-+)$",
         telling: r"^[>E] |^\S+:\d+: \w+$",
     },
-    Format { heading: r"^(?:FAILED|ERROR) \S+?::(\S+)", end: "", telling: "" },
+    Format { heading: r"^(?:FAILED|ERROR) \S+?\.py::(\S+)", end: "", telling: "" },
     // unittest
     Format { heading: r"^(?:FAIL|ERROR): \w+ \((.*?)\)", end: r"^Ran \d+ test", telling: r"\w" },
     // Go. Subtests are indented, and count for their parent.
@@ -80,8 +90,6 @@ pub(super) struct FailedTest {
     pub(super) name: String,
     /// Further lines for a message.
     pub(super) excerpt: String,
-    /// Whether it has failed for lack of a script or a module.
-    lacks_code: bool,
 }
 
 impl Output {
@@ -105,6 +113,22 @@ impl Output {
     pub(super) fn failed_tests(&self) -> Vec<FailedTest> {
         let mut found = FORMATS.iter().map(|format| self.failed_in(format));
         found.find(|tests| !tests.is_empty()).unwrap_or_default()
+    }
+
+    /// The failed tests of a JUnit report. The output often explains them more briefly.
+    pub(super) fn explain(&self, cases: &[TestCase]) -> Vec<FailedTest> {
+        let printed = self.failed_tests();
+
+        let mut tests: Vec<FailedTest> = Vec::new();
+        for TestCase { name, message, .. } in cases.iter().filter(|case| case.status == Failed) {
+            if tests.iter().all(|test| test.name != *name) {
+                let same = printed.iter().find(|test| test.name == *name);
+                let excerpt =
+                    same.map_or_else(|| Self::new(message).end(), |test| test.excerpt.clone());
+                tests.push(FailedTest { name: name.clone(), excerpt });
+            }
+        }
+        tests
     }
 
     fn failed_in(&self, format: &Format) -> Vec<FailedTest> {
@@ -134,65 +158,46 @@ impl Output {
             // A runner that does not capture the output has printed it before.
             let report = if report.is_empty() { &self.0[..=index] } else { &report };
             let lines_max = if tests.len() < DETAILED_TESTS { LINES_MAX } else { BRIEF_LINES };
-            tests.push(FailedTest {
-                name: name.to_owned(),
-                excerpt: excerpt(report, lines_max),
-                lacks_code: ends_with_missing_code(report),
-            });
+            tests.push(FailedTest { name: name.to_owned(), excerpt: excerpt(report, lines_max) });
         }
         tests
     }
 
-    /// A test that has failed beyond doubt. The headings of pytest are no proof, since `-rA` prints
-    /// them for passed tests, too.
-    pub(super) fn surely_failed_test(&self) -> Option<FailedTest> {
-        FORMATS[1..].iter().find_map(|format| self.failed_in(format).into_iter().next())
+    /// The tests that a runner has listed. Go and unittest list all only with `-v`.
+    pub(super) fn listed_tests(&self) -> Vec<TestCase> {
+        static PATTERNS: LazyLock<[(Regex, TestStatus); LISTED.len()]> =
+            LazyLock::new(|| LISTED.map(|(pattern, status)| (regex(pattern), status)));
+
+        let listed_in = |line: &String| {
+            PATTERNS.iter().find_map(|(pattern, status)| {
+                let found = pattern.captures(line)?;
+                let [name, id] = ["name", "id"].map(|group| printable(&found[group]).into_owned());
+                Some(TestCase { name, id, status: *status, message: String::new() })
+            })
+        };
+        self.0.iter().filter_map(listed_in).collect()
     }
 
-    /// Whether unittest, Go or Rust says that it has run no test. They exit with 0 then.
-    pub(super) fn reports_no_test(&self) -> bool {
-        self.has_line(r"^(Ran|running) 0 tests|^testing: warning: no tests to run")
-            && !self.has_line(r"^(Ran|running) [1-9]\d* test|^--- PASS")
-    }
+    /// Whether a runner has counted its tests, and none has run. `listed` are those that it names.
+    pub(super) fn counts_no_test(&self, listed: &[TestCase]) -> bool {
+        // For each suite of unittest: whether all its tests were skipped.
+        let total = regex(r"^Ran (\d+) tests? in [\d.]+s$");
+        let is_void = |[line, next]: &[String; 2]| {
+            let count = &total.captures(line)?[1];
+            Some(count == "0" || *next == format!("OK (skipped={count})"))
+        };
 
-    /// Whether the lack of a script or a module explains every failure. Many programs log that an
-    /// optional module is missing and go on, which must not hide a real failure.
-    pub(super) fn reports_missing_code(&self) -> bool {
-        let tests = self.failed_tests();
-        if tests.is_empty() {
-            ends_with_missing_code(&self.0)
-        } else {
-            tests.iter().all(|test| test.lacks_code)
-        }
+        let mut voids = Vec::from_iter(self.0.array_windows().filter_map(is_void));
+        voids.extend(listed.iter().map(|test| test.status == Skipped));
+        (voids.contains(&true) || self.has_line(NONE_PASSED))
+            && !voids.contains(&false)
+            && !self.has_line(SOME_PASSED)
     }
 
     fn has_line(&self, pattern: &str) -> bool {
         let pattern = regex(pattern);
         self.0.iter().any(|line| pattern.is_match(line))
     }
-
-    /// Whether the failed lookup of a name explains why the command has failed. Many libraries try
-    /// one and go on, which must not hide a real failure.
-    pub(super) fn blames_lookup_of(&self, name: &str) -> bool {
-        let mut excerpts =
-            self.failed_tests().into_iter().map(|test| test.excerpt).collect::<Vec<_>>();
-        if excerpts.is_empty() {
-            excerpts.push(self.end());
-        }
-
-        let blames = |text: &String| {
-            text.contains(name) || LOOKUP_ERRORS.iter().any(|error| text.contains(error))
-        };
-        self.0.is_empty() || excerpts.iter().any(blames)
-    }
-}
-
-/// Whether the last thing that some lines report is a missing script or module.
-fn ends_with_missing_code(lines: &[String]) -> bool {
-    static MISSING: LazyLock<Regex> = LazyLock::new(|| regex(&MISSING_CODE.join("|")));
-    static TRAILER: LazyLock<Regex> = LazyLock::new(|| regex(&ERROR_TRAILERS.join("|")));
-
-    lines.iter().rfind(|line| !TRAILER.is_match(line)).is_some_and(|line| MISSING.is_match(line))
 }
 
 fn regex(pattern: &str) -> Regex {
@@ -213,38 +218,21 @@ fn excerpt(lines: &[String], most: usize) -> String {
 mod tests {
     use super::*;
 
-    const PYTHON: &str = "Traceback (most recent call last):\n  File \"a.py\", line 1\n\
-                          ModuleNotFoundError: No module named 'fast'";
-    const NODE: &str = "Error: Cannot find module 'fast'\nRequire stack:\n- /a.js\n    \
-                        at require (node:internal) {\n  code: 'MODULE_NOT_FOUND'\n}";
-    const PYTEST_IMPORT: &str = "___ test_fast ___\n>   import fast\n\
-                                 E   ModuleNotFoundError: No module named 'fast'\n\
-                                 a.py:2: ModuleNotFoundError";
-    const PYTEST_ASSERTION: &str = "___ test_sum ___\nE   assert 1 == 2\na.py:5: AssertionError";
-
     #[test]
-    fn missing_module_that_ends_a_command_is_its_reason() {
-        for parts in [
-            &["starting", PYTHON, "make: *** [Makefile:2: test] Error 1"][..],
-            &[NODE, "Node.js v20.19.0"],
-            &[PYTEST_IMPORT, "=== 1 failed in 0.01s ==="],
-            &["ERROR: a (unittest.loader._FailedTest.a)", PYTHON, "---", "Ran 1 test in 0.000s"],
+    fn only_the_count_of_a_runner_shows_that_no_test_has_run() {
+        for (text, has_none) in [
+            ("ok 1 - a # SKIP slow\n1..1", true),
+            ("ok 1 - a # SKIP slow\nok 2 - b", false),
+            ("--- SKIP: TestA (0.00s)\nPASS", true),
+            ("test result: ok. 0 passed; 0 failed; 2 ignored", true),
+            ("test result: ok. 0 passed; 0 failed;\ntest result: ok. 3 passed; 0 failed;", false),
+            ("Ran 2 tests in 0.000s\n\nOK (skipped=2)", true),
+            ("Ran 2 tests in 0.000s\n\nOK (skipped=1)", false),
+            ("1 skipped, 1 warning in 0.01s", true),
+            ("running 0 tests of the cache, all skipped", false),
         ] {
-            assert!(Output::new(&parts.join("\n")).reports_missing_code(), "{parts:?}");
-        }
-    }
-
-    /// Regression: each of these was a usage error.
-    #[test]
-    fn missing_module_hides_no_other_failure() {
-        for parts in [
-            &[PYTHON, "wrong sum"][..],
-            &[NODE, "AssertionError [ERR_ASSERTION]: 1 == 2", "Node.js v20.19.0"],
-            &[PYTEST_ASSERTION, "--- Captured stderr call ---", PYTHON],
-            &[PYTEST_ASSERTION, PYTEST_IMPORT],
-            &[PYTHON, "not ok 1 - sum"],
-        ] {
-            assert!(!Output::new(&parts.join("\n")).reports_missing_code(), "{parts:?}");
+            let output = Output::new(text);
+            assert_eq!(output.counts_no_test(&output.listed_tests()), has_none, "{text}");
         }
     }
 }

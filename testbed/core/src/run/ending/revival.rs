@@ -13,7 +13,6 @@ use checker::text::printable;
 use checker::{EventKind, History, NodeEvent, NodeEventKind};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use super::duties::{self, Duty};
 use super::{FinalPhase, RETRY_AFTER};
@@ -138,14 +137,15 @@ async fn draw(
     let is_own = |duty: &Duty| duty.node.is_none_or(|wanted| wanted == node);
     let has_work = || findings.lock().open.iter().any(is_own);
 
-    let give_up_at = session.now() + scenario.workload.recovery_timeout;
+    let patience = session.patience();
+    let wait = patience.wait();
     let mut attempts: BTreeMap<String, usize> = BTreeMap::new();
     let mut other_draws = 0;
     let mut late_errors = 0;
     let mut follow_up = None;
 
     while has_work() && other_draws < DRAWS_MAX && late_errors < ATTEMPTS_MIN {
-        let is_late = session.now() >= give_up_at;
+        let is_late = wait.is_over();
         let is_drawn = follow_up.is_none();
         let invocation = follow_up.take().unwrap_or_else(|| session.draw());
         let completion = session.perform_unrecorded(&invocation).await;
@@ -183,7 +183,7 @@ async fn draw(
         } else if is_late {
             late_errors += 1; // This node does not serve what leads up to the wanted functions.
         }
-        sleep(RETRY_AFTER).await;
+        wait.pause(RETRY_AFTER).await;
     }
     None
 }

@@ -18,7 +18,7 @@ const NAMED_MAX: usize = 3;
 const PREFER_THE_KERNEL: [&str; 2] = ["libcrypto.", "libstdc++."];
 
 /// Whether the kernel makes up the content of a file.
-pub(super) fn is_of_kernel(path: &Path) -> bool {
+pub fn is_of_kernel(path: &Path) -> bool {
     ["/proc", "/sys", "/dev"].iter().any(|dir| path.starts_with(dir))
 }
 

@@ -7,6 +7,7 @@ use checker::text::{printable, seconds};
 use serde::Serialize;
 use strum::IntoStaticStr;
 
+use super::crash;
 use crate::cluster::Endpoint;
 use crate::spec::scenario::Scenario;
 use crate::workload::Breakdown;
@@ -127,6 +128,11 @@ pub enum Failure {
     CommandMissedFaults {
         /// The reason, and the remedy.
         why: String,
+    },
+    /// The exit code of the command says nothing, by the report of its test runner.
+    NothingTested {
+        /// The reason, and the remedy.
+        what: String,
     },
     /// A program has broken the protocol of stdin and stdout, or cannot continue.
     Misbehaved {
@@ -259,6 +265,7 @@ impl Failure {
             | Self::FaultFailed { .. }
             | Self::MayBeStuck { .. }
             | Self::CommandMissedFaults { .. }
+            | Self::NothingTested { .. }
             | Self::StepMissed { .. } => true,
             Self::Interrupted
             | Self::NotReady { .. }
@@ -298,10 +305,41 @@ impl Failure {
         )
     }
 
-    /// Short name of the failure. Two failures with the same name are probably the same bug. The
-    /// name of a panic includes its source location.
+    /// If a process has exited: what tells this crash from others. That may be nothing.
+    #[must_use]
+    pub fn crash(&self) -> Option<String> {
+        match self {
+            Self::NodeStopped { why, .. }
+            | Self::Misbehaved { what: why, cause: Cause::Exited(_), .. } => {
+                Some(crash::signature(why))
+            }
+            _ => None,
+        }
+    }
+
+    /// Its message, if that says that this host has exited.
+    pub fn exit_message(&mut self, host: &str) -> Option<&mut String> {
+        match self {
+            Self::NodeStopped { node, why }
+            | Self::NotReady { why, cause: Cause::Exited(node) }
+            | Self::Misbehaved { what: why, cause: Cause::Exited(node), .. } => {
+                (node.to_string() == host).then_some(why)
+            }
+            _ => None,
+        }
+    }
+
+    /// Short name of the failure. Two failures with the same name are probably the same bug.
     #[must_use]
     pub fn name(&self) -> String {
+        match self.crash().filter(|signature| !signature.is_empty()) {
+            Some(signature) => format!("{}: {signature}", self.title()),
+            None => self.title(),
+        }
+    }
+
+    /// The name without the signature of a crash. That of a panic includes its source location.
+    fn title(&self) -> String {
         let name = match self {
             Self::Interrupted => "interrupted",
             Self::NotReady { .. } => "never ready",
@@ -320,6 +358,7 @@ impl Failure {
             Self::CommandFailed { test, .. } => return format!("{test} fails"),
             Self::CommandHangs { .. } => "the command hangs",
             Self::CommandMissedFaults { .. } => "the command met no fault",
+            Self::NothingTested { .. } => "the tests decided nothing",
             Self::NeedsRealTime { .. } => "needs real time",
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
@@ -397,6 +436,7 @@ impl Failure {
             | Self::Misbehaved { what, .. }
             | Self::CommandFailed { what, .. }
             | Self::CommandHangs { what }
+            | Self::NothingTested { what }
             | Self::CommandMissedFaults { why: what }
             | Self::NeedsRealTime { what }
             | Self::MayBeStuck { what }
@@ -425,6 +465,7 @@ impl fmt::Display for Failure {
             | Self::OutOfReach { .. }
             | Self::NoDrawnFault { .. }
             | Self::CommandMissedFaults { .. }
+            | Self::NothingTested { .. }
             | Self::StepMissed { .. } => "vacuous: ",
             _ => "",
         };

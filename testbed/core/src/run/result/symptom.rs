@@ -2,16 +2,17 @@
 
 use std::fmt;
 
-use checker::{Event, Verdict, Witness};
+use checker::{Event, Guarantee, Verdict, Witness};
 
-use super::{Failure, SeedReport};
+use super::{Failure, SeedReport, crash};
+use crate::spec::known_failure::KnownFailure;
 use crate::workload::Check;
 
 /// Symptom of a failing run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Symptom {
-    /// A guarantee is violated.
-    Violated(Check),
+    /// A guarantee is violated, in the way that [`checker::Evidence::kind`] names.
+    Violated(Check, Option<String>),
     /// The assertion of a program with this message fails.
     Asserted(String),
     /// A guarantee cannot be checked.
@@ -33,8 +34,13 @@ impl Symptom {
             .filter(|_| report.verdict(Check::ASSERTIONS).is_some())
             .map(|(message, _)| Self::Asserted(message.into()));
 
+        // Its assertions stand for that check, since each may be known by itself.
+        let has_asserted = report.assertions.failed().next().is_some();
+        let violated = checks(Verdict::is_violated)
+            .filter(move |check| *check != Check::ASSERTIONS || !has_asserted);
+
         asserted
-            .chain(checks(Verdict::is_violated).map(Self::Violated))
+            .chain(violated.map(|check| Self::violation(check, report)))
             .chain(report.failures.iter().cloned().map(Self::Failed))
             .chain(checks(Verdict::is_unknown).map(Self::Unknown))
     }
@@ -42,14 +48,49 @@ impl Symptom {
     /// The symptom of a run that has this [name](Self::name).
     #[must_use]
     pub fn named(name: &str, report: &SeedReport) -> Option<Self> {
-        Self::all(report).find(|symptom| symptom.name() == name)
+        Self::all(report).find(|symptom| symptom.has_name(name))
+    }
+
+    /// The violation of a check, of the kind that a run has.
+    #[must_use]
+    pub fn violation(check: Check, report: &SeedReport) -> Self {
+        match report.verdict(check) {
+            Some(Verdict::Violated(evidence)) => Self::Violated(check, evidence.kind.clone()),
+            _ => Self::Violated(check, None),
+        }
+    }
+
+    /// Whether a finding has recorded it under this name. Those of version 0.4 name no kind.
+    #[must_use]
+    pub fn has_name(&self, recorded: &str) -> bool {
+        self.name()
+            .strip_prefix(recorded)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(": "))
+    }
+
+    /// Whether an entry of `known_failures` means this symptom.
+    pub(crate) fn is_named_by(&self, KnownFailure(known): &KnownFailure) -> bool {
+        let name = self.name();
+        let is_variant = match self {
+            // Each workload reports a loss once more, in its own terms.
+            Self::Violated(check, _) if check.is_of_losses() => {
+                name.replacen(check.name(), Guarantee::NoLostWrite.name(), 1) == *known
+            }
+            Self::Failed(failure) if let Some(signature) = failure.crash() => {
+                let words = crash::without_values(known);
+                signature.contains(known)
+                    || (words.contains(char::is_alphabetic) && signature.contains(&words))
+            }
+            _ => false,
+        };
+        name == *known || is_variant
     }
 
     /// The name of its check, or its kind of failure, such as `node_stopped`.
     #[must_use]
     pub fn kind(&self) -> &str {
         match self {
-            Self::Violated(check) | Self::Unknown(check) => check.name(),
+            Self::Violated(check, _) | Self::Unknown(check) => check.name(),
             Self::Asserted(_) => "assertions",
             Self::Failed(failure) if failure.is_of_command() => "exit_code",
             Self::Failed(Failure::Misbehaved { kind: Failure::NODE_STOPPED, .. }) => "node_stopped",
@@ -67,9 +108,9 @@ impl Symptom {
     #[must_use]
     pub fn why(&self, report: &SeedReport) -> Option<String> {
         match self {
-            Self::Violated(guarantee) => match report.verdict(*guarantee)? {
-                Verdict::Violated(evidence) => Some(evidence.why.clone()),
-                Verdict::Unknown(_) | Verdict::Holds => None,
+            Self::Violated(guarantee, kind) => match report.verdict(*guarantee)? {
+                Verdict::Violated(evidence) if evidence.kind == *kind => Some(evidence.why.clone()),
+                _ => None,
             },
             Self::Asserted(message) => {
                 let failed = report.assertions.failed().find(|(other, _)| other == message);
@@ -88,7 +129,7 @@ impl Symptom {
 
     /// The invocations of the operations that prove the symptom, in the order of their times.
     pub fn invocations(&self, report: &SeedReport) -> Vec<Event> {
-        let Self::Violated(check) = self else { return Vec::new() };
+        let Self::Violated(check, _) = self else { return Vec::new() };
         let Some(Verdict::Violated(evidence)) = report.verdict(*check) else { return Vec::new() };
 
         let mut invocations = Vec::new();
@@ -105,7 +146,8 @@ impl Symptom {
     #[must_use]
     pub fn name(&self) -> String {
         match self {
-            Self::Violated(guarantee) => guarantee.name().to_owned(),
+            Self::Violated(guarantee, None) => guarantee.name().to_owned(),
+            Self::Violated(guarantee, Some(kind)) => format!("{guarantee}: {kind}"),
             Self::Asserted(message) => format!("assertion \"{message}\""),
             Self::Unknown(guarantee) => format!("{guarantee} unknown"),
             Self::Failed(failure) => failure.name(),
@@ -117,7 +159,7 @@ impl Symptom {
 impl fmt::Display for Symptom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Violated(guarantee) => write!(f, "violates {guarantee}"),
+            Self::Violated(guarantee, _) => write!(f, "violates {guarantee}"),
             Self::Asserted(_) => write!(f, "violates the {}", self.name()),
             Self::Unknown(guarantee) => write!(f, "leaves {guarantee} unknown"),
             Self::Failed(_) => f.write_str("fails by itself"),

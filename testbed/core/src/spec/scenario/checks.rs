@@ -6,7 +6,9 @@ use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{Guarantee, Verdict};
 
-use super::{Fault, MachineFault, Profile, Promises, ScheduledFault, Sessions, Target, Transport};
+use super::{
+    Fault, MachineFault, Profile, Promises, ScheduledFault, Sessions, Target, Topology, Transport,
+};
 use crate::spec::system::Serves;
 use crate::workload::Check;
 use crate::workload::check::{Checker, Claims, SilentCut};
@@ -21,6 +23,7 @@ pub struct Checks<'a> {
     pub(crate) limits: Limits,
     pub(crate) sessions: Sessions,
     pub(crate) profile: Profile,
+    pub(crate) topology: Topology<'a>,
 }
 
 impl Checks<'_> {
@@ -38,6 +41,7 @@ impl Checks<'_> {
             }
         }
 
+        checks.extend(self.has_majority_serves().then_some(Check::MAJORITY_SERVES));
         checks.extend(self.limits.checks());
         checks
     }
@@ -67,6 +71,16 @@ impl Checks<'_> {
     /// Whether a run has the check `answers_again`. The simulator looks into its nodes instead.
     pub(crate) fn has_answers_again(&self) -> bool {
         !self.profile.checks_node_state && self.workload.kind.command().is_none()
+    }
+
+    /// Whether a run has the check `majority_serves`. Many correct systems need more than a
+    /// majority, so it takes a promise by name. Stdio nodes make it with a parameter.
+    #[must_use]
+    pub fn has_majority_serves(&self) -> bool {
+        let check = Check::MAJORITY_SERVES;
+        let is_promised = self.promises.named().any(|promise| promise == check)
+            || self.topology.parameter(check.name()) == Some(&true.into());
+        is_promised && self.has_answers_again() && self.topology.shards() == 1
     }
 
     /// The check `answers_again`, with a hint: a server that refuses reads may simply be a
@@ -114,7 +128,8 @@ impl Checks<'_> {
             .filter_map(|(index, scheduled)| Some((index, self.silent_cut(&scheduled.fault)?)));
 
         Claims {
-            recovery: self.workload.recovery_timeout + system.settle.0,
+            recovery: self.workload.usual_recovery() + system.settle.0,
+            has_deadline: self.workload.recovery_timeout.is_some(),
             silent_cuts: silent_cuts.collect(),
             sessions: self.sessions.count(),
             has_real_time_order: promises_real_time_order,
@@ -160,7 +175,9 @@ impl Checks<'_> {
         let promises: Vec<Check> = self.promises.named().collect();
         let counts =
             |checker: &Checker| !checker.check.is_required() && self.promises.has(checker.check);
-        let can_fail = self.promises.stated.is_some() || self.checkers().iter().any(counts);
+        let can_fail = self.promises.stated.is_some()
+            || self.has_majority_serves()
+            || self.checkers().iter().any(counts);
 
         // A simulator also runs variants that promise little, to show what they break.
         let is_refused = !promises.is_empty() && !can_fail && !self.profile.is_built_in;

@@ -12,6 +12,7 @@ use self::fault::FaultFields;
 use super::crash_state::CrashState;
 use super::origin::Origin;
 use crate::date::Date;
+use crate::spec::known_failure::KnownFailure;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
@@ -36,6 +37,9 @@ pub(super) struct File {
     pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
     /// Upgrades one host after the other.
     pub(super) rolling: Option<Spanned<Rolling>>,
+    /// Failures that are counted, but fail no run, besides those of the system.
+    #[serde(default)]
+    pub(super) known_failures: Vec<KnownFailure>,
     /// The model of the disks; default that of the system.
     pub(super) disk_model: Option<DiskModel>,
     /// What a power loss leaves of the unsynced changes.
@@ -176,7 +180,10 @@ pub(super) struct Workload {
     pub(super) min_ok: Option<Spanned<u64>>,
     /// Time that eventually consistent nodes get before the final reads; default 10 s.
     pub(super) convergence: Option<Spanned<HumanDuration>>,
-    /// Time after the last fault within which a write to each shard must succeed; default 20 s.
+    /// How many times slower than usual the system reacts. Saved runs have it; default 1.
+    pub(super) pace: Option<Spanned<u32>>,
+    /// Time after the last fault within which the system must serve, and have all its data; default
+    /// that of the system.
     pub(super) recovery_timeout: Option<Spanned<HumanDuration>>,
     /// Maximum time that clients may wait for a write while enough members are healthy; default
     /// the system's failure_detection + deadline + 2 s.

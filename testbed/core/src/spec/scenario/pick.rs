@@ -3,11 +3,13 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::name::Name;
 use crate::spec::system::{PartSection, Role};
 
 /// A part of the cluster, by its name in targets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PartId {
     /// All nodes. Their leader, followers, majority and minority are those of shard 0.
     Nodes,
@@ -48,7 +50,7 @@ impl PartId {
 }
 
 /// Some hosts of a part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Pick {
     /// All of them.
     All,

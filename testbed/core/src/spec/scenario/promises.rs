@@ -58,7 +58,7 @@ impl Promises<'_> {
     }
 
     /// Whether operations must take effect in the order of real time.
-    pub(super) fn has_real_time_order(self) -> bool {
+    pub(crate) fn has_real_time_order(self) -> bool {
         self.has_everything() || self.names_real_time_order()
     }
 

@@ -19,6 +19,7 @@ const COMMON: &[(&str, &str)] = suite!["common":
     "leader-isolated-set",
     "follower-isolated",
     "leader-unheard",
+    "leader-deaf",
     "leader-bridged",
     "bad-network",
     "leader-killed",

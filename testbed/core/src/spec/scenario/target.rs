@@ -6,6 +6,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::endpoint::Endpoint;
 use super::pick::{PartId, Pick};
 use super::topology::{Part, Topology};
@@ -14,7 +16,7 @@ use crate::problem::{Problem, did_you_mean, listed};
 use crate::spec::system::{System, split_member};
 
 /// What a fault hits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Target {
     /// Some hosts of a part.
     Of(PartId, Pick),

@@ -68,6 +68,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         // A saved run without a date has had the fixed one.
         date: sut.date.or(written.date).or(sut.today.filter(|_| written.seed.is_none())),
         origin: written.origin.or_else(|| Origin::of_comment(text)),
+        known_failures: written.known_failures,
         disk_model: written.disk_model,
         crash_state: written.crash_state,
         generated: super::GeneratedFaults::default(),

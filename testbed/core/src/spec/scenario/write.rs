@@ -46,6 +46,9 @@ fn head(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
     if let Some(origin) = &scenario.origin {
         writeln!(text, "origin = {}", inline(origin))?;
     }
+    if !scenario.known_failures.is_empty() {
+        writeln!(text, "known_failures = {}", inline(&scenario.known_failures))?;
+    }
     match draws {
         Draws::Nothing => {}
         Draws::Random(random) => writeln!(text, "{}", random.to_toml())?,
@@ -157,7 +160,12 @@ fn workload(
     if workload.kind.is_eventual() {
         writeln!(text, "convergence = \"{}\"", HumanDuration(workload.convergence))?;
     }
-    writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(workload.recovery_timeout))?;
+    if workload.pace > 1 {
+        writeln!(text, "pace = {}", workload.pace)?;
+    }
+    if let Some(timeout) = workload.recovery_timeout {
+        writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(timeout))?;
+    }
     writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))
 }
 

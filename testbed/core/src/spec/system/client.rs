@@ -154,8 +154,7 @@ impl Client {
         } else if self.run.is_some() {
             vec!["read", "write"]
         } else {
-            // Stdio nodes are asked for any workload, but Maelstrom's stores lack these two.
-            request_types().into_iter().filter(|name| !matches!(*name, "delete" | "scan")).collect()
+            request_types().into_iter().collect() // Stdio nodes are asked for any workload.
         };
 
         ClientCapabilities {

@@ -2,6 +2,8 @@
 
 mod parts;
 
+use std::time::Duration;
+
 use toml::Spanned;
 
 use super::{
@@ -292,6 +294,11 @@ fn promises(system: &Description) -> Located<()> {
         }
     }
 
+    if let Some(timeout) = &system.recovery_timeout
+        && !(Duration::from_secs(1)..=Duration::from_hours(24)).contains(&timeout.get_ref().0)
+    {
+        return invalid(timeout.span(), "recovery_timeout must be between 1s and 24h");
+    }
     if system.client().serves == Some(Serves::Leader) && !system.has_leader() {
         let why =
             "serves = \"leader\" needs the role `leader`; add it to [roles], or remove serves";

@@ -21,6 +21,16 @@ pub(super) const EXIT_CODE: Entry = Entry {
     evidence: "Each test that has failed, with its part of the output. For a hang, the stacks.",
 };
 
+pub(super) const MAJORITY_SERVES: Entry = Entry {
+    name: "majority_serves",
+    summary: "A majority of nodes that reach each other takes writes, also during a fault.",
+    definition: "While most nodes are healthy and have sound links among them, and no fault begins \
+        or ends, their writes do not keep failing for longer than `availability_timeout`.",
+    source: "The availability of Ongaro, Consensus: Bridging Theory and Practice (2014), 2.1.",
+    needs: "A system without shards that promises it by name, and a client at each node.",
+    evidence: "The nodes, the time without a write, and the last write that has failed in it.",
+};
+
 /// The limits on the statistics of a run.
 pub(super) const LIMITS: [Entry; 5] = [PROGRESS, AVAILABILITY, MESSAGES, LATENCY, OUTAGE];
 

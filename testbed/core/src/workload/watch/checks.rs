@@ -264,8 +264,18 @@ fn stall_after_faults<'h>(seen: &Observations<'h>, claims: &Claims) -> Option<Vi
     let serving: BTreeSet<_> =
         operations.filter(|watch| watch.is_final()).map(Operation::node).collect();
 
+    let session = |watch: &Operation| watch.process() % claims.sessions;
+    let deliveries = seen.deliveries.iter().map(|delivery| delivery.watch);
+    let last_deliveries: BTreeMap<_, _> =
+        deliveries.filter(|watch| !watch.is_final()).map(|watch| (session(watch), watch)).collect();
+    let has_resumed = |watch: &Operation| {
+        last_deliveries.get(&session(watch)).is_some_and(|last| watch.precedes(last))
+    };
+
     let is_judged = |watch: &&Operation| {
-        watch.invocation().time >= healed_at && serving.contains(&watch.node())
+        watch.invocation().time >= healed_at
+            && serving.contains(&watch.node())
+            && (claims.has_deadline || !has_resumed(watch))
     };
     stall(seen, connected_watches(seen, claims).into_iter().filter(is_judged), claims.recovery)
 }

@@ -2,15 +2,18 @@
 //!
 //! If 404 means "the queue is empty", a misspelled path looks like a queue that loses everything.
 //! No single reply shows the difference, but a run in which no reply was different does.
+//!
+//! After a fault, a server that has lost its data may answer anything. Such replies go to the
+//! checks, and a second run without faults shows whether the mapping is right.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use hyper::StatusCode;
 use parking_lot::Mutex;
 use rand::Rng as _;
-use testbed::run::result::Failure;
 use testbed::seed::stream;
-use testbed::spec::scenario::Scenario;
-use testbed::workload::protocol::Message;
+use testbed::workload::protocol::{Key, Message};
+use testbed::workload::{Function, Invocation};
 
 /// Number of replies, none of which fits, that make a mapping doubtful.
 const REPLIES_MIN: u64 = 5;
@@ -27,6 +30,11 @@ struct State {
     /// The first proof that the mapping is wrong.
     mistake: Option<String>,
     has_written: bool,
+    /// The operations that have been `ok`.
+    working: BTreeSet<String>,
+    has_met_fault: bool,
+    /// Whether a reply since then has not fitted the mapping.
+    has_odd_reply: bool,
     /// By the name of the operation.
     replies: BTreeMap<String, Replies>,
 }
@@ -39,6 +47,16 @@ pub(super) enum Evidence {
     /// A wrong body would, and so would a server that a fault has broken.
     Error,
     Fits,
+}
+
+/// What a whole run says about the mapping.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Mapping {
+    Fits,
+    /// Either it is wrong, or a fault has broken the server.
+    Doubtful,
+    /// It is wrong, as this sentence says.
+    Wrong(String),
 }
 
 struct Replies {
@@ -62,8 +80,26 @@ impl Ledger {
         self.0.lock().mistake.get_or_insert_with(|| why.to_owned());
     }
 
-    pub(super) fn note_write(&self) {
-        self.0.lock().has_written = true;
+    pub(crate) fn note_fault(&self) {
+        self.0.lock().has_met_fault = true;
+    }
+
+    /// Whether the server may be to blame for a reply that does not fit the mapping.
+    pub(super) fn blames_server(&self, message: &Message, status: StatusCode) -> bool {
+        let mut state = self.0.lock();
+        state.has_odd_reply |= state.has_met_fault;
+
+        // A key may be missing, or a queue empty. These requests have no such reason for a 404.
+        let always_finds = [Function::ADD, Function::WRITE].contains(&message.function)
+            || (message.function == Function::READ && message.key == Key::None);
+        let has_worked = state.working.contains(message.function.request_type());
+        state.has_met_fault || (status == StatusCode::NOT_FOUND && always_finds && has_worked)
+    }
+
+    pub(super) fn note_success(&self, invocation: &Invocation) {
+        let mut state = self.0.lock();
+        state.has_written |= !invocation.is_read();
+        state.working.insert(invocation.function.request_type().to_owned());
     }
 
     pub(super) fn note_reply(&self, message: &Message, evidence: Evidence, transcript: &str) {
@@ -83,30 +119,28 @@ impl Ledger {
         transcript.clone_into(&mut replies.transcript);
     }
 
-    /// Why the history of a run says nothing about the system, if the mapping is the reason.
-    pub(in crate::client) fn failure(
-        &self,
-        scenario: &Scenario,
-        is_complete: bool,
-    ) -> Option<Failure> {
+    /// Judges the mapping at the end of a run.
+    pub(crate) fn assess(&self, is_complete: bool) -> Mapping {
         let state = self.0.lock();
-        if let Some(what) = state.mistake.clone() {
-            return Some(Failure::BadWorkload { what });
+        if let Some(why) = state.mistake.clone() {
+            return Mapping::Wrong(why);
         }
 
-        let has_faults = !scenario.faults.is_empty();
         let mut telling =
             state.replies.values().filter(|replies| is_complete && replies.lacking == 0);
-        let what = telling.find_map(|Replies { best, transcript, .. }| {
+        let doubt = telling.find_map(|Replies { best, transcript, .. }| {
             let advice = match best {
                 Evidence::Blank => "check its path, `reply` and `expect`",
                 Evidence::Error => "check its body and its headers",
                 Evidence::Fits => return None,
             };
             Some(format!("[client.requests] {transcript}, and never anything better; {advice}"))
-        })?;
+        });
 
-        // An early fault may be the cause, too. That must not end a search.
-        Some(if has_faults { Failure::Broken { what } } else { Failure::BadWorkload { what } })
+        match doubt {
+            Some(why) if !state.has_met_fault => Mapping::Wrong(why),
+            None if !state.has_odd_reply => Mapping::Fits,
+            _ => Mapping::Doubtful,
+        }
     }
 }

@@ -41,6 +41,7 @@ impl Actions for ServerCluster {
         index: usize,
         actions: Vec<Action<Endpoint>>,
     ) -> FaultResult {
+        self.alarm.http.note_fault();
         let results =
             join_all(actions.iter().map(|action| self.perform_one(nemesis, index, action))).await;
         results
@@ -110,7 +111,7 @@ impl ServerCluster {
         let Some(command) = command else { return FaultResult::Fired };
 
         let now = Instant::now();
-        let recovery = layout.scenario().workload.recovery_timeout;
+        let recovery = layout.scenario().workload.usual_recovery();
         let start_by = match step {
             Step::Run => now + nemesis.start_timeout(index),
             Step::Heal => now + nemesis.time_left() + recovery,

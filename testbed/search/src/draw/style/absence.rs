@@ -21,9 +21,6 @@ pub(in crate::draw) enum Victim {
 impl Composer<'_> {
     /// Loses as many nodes as the system can, in at most this many parts. `None` if no allowed
     /// fault can last for good.
-    ///
-    /// No node fails before that. A system may drop a failed node from its replicas, and then has
-    /// fewer to lose.
     pub(super) fn loss(&mut self, victim: Victim, most: u32) -> Option<Vec<ScheduledFault>> {
         let crashes = [Kill, PowerLoss].into_iter().filter(|kind| self.allowed.contains(kind));
         let pause = self.allowed.contains(&Pause).then_some(Pause);
@@ -52,8 +49,25 @@ impl Composer<'_> {
         let can_restart = self.allowed.contains(&PowerLoss) || self.allowed.contains(&Restart);
         let restart = self.sometimes(if can_restart { 0.5 } else { 0.0 }, Self::last_crash);
 
-        let parts = [losses, actions, cuts, restart].into_iter().filter(|part| !part.is_empty());
-        Some(parts.take(most as usize).flatten().collect())
+        // A restart would set a follower going again.
+        let is_calm = actions.is_empty() && restart.is_empty();
+        let laggard = if is_calm { self.laggard(earliest_ms, quarter) } else { Vec::new() };
+
+        let parts = [losses, actions, cuts, restart, laggard].into_iter();
+        Some(parts.filter(|part| !part.is_empty()).take(most as usize).flatten().collect())
+    }
+
+    /// Keeps a follower away for a part of this time. If it never catches up, it may still pass
+    /// requests on, and so look healthy until a loss makes it a part of the majority.
+    fn laggard(&mut self, at_ms: u64, length_ms: u64) -> Part {
+        let wanted = [Partition, Kill];
+        if length_ms < 2 || !wanted.iter().any(|kind| self.allowed.contains(kind)) {
+            return Vec::new();
+        }
+
+        let follower = Target::shard(self.generator.shard(), Pick::Follower(0));
+        let away = self.fault(&wanted, self.generator.translate(follower));
+        vec![between(away, at_ms, at_ms + length_ms / 2)]
     }
 
     /// As many targets in a shard as it can lose.

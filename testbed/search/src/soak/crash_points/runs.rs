@@ -15,6 +15,7 @@ use super::crashes::{Crash, Stage};
 use super::steps::Step;
 use crate::draw::partial_states;
 use crate::draw::points::{PointFault, PointGenerator};
+use crate::pace;
 use crate::planner::Planner;
 use crate::victims;
 
@@ -41,7 +42,10 @@ const LONG_OPERATIONS: f64 = 3_000.0;
 /// The run in which every call gets crashes.
 pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -> Scenario {
     let mut base = match planner.survey() {
-        Some(survey) => without_random(&planner.file.scenario, points, survey.warm_up + LENGTH),
+        Some(survey) => {
+            let short = without_random(&planner.file.scenario, points, survey.warm_up + LENGTH);
+            pace::stretched(short, planner.pace())
+        }
         None => Arc::unwrap_or_clone(planner.plan(seed).scenario),
     };
 
@@ -74,7 +78,7 @@ fn without_random(scenario: &Scenario, points: &PointGenerator, duration: Durati
 pub(super) fn long(short: &Scenario) -> Scenario {
     let mut long = Scenario { faults: Vec::new(), ..short.clone() };
     let workload = &mut long.workload;
-    workload.duration = LONG_LENGTH;
+    workload.duration = LONG_LENGTH * workload.pace;
     workload.ops_per_second *= (LONG_OPERATIONS / workload.operations()).ceil();
     long
 }
@@ -87,7 +91,7 @@ pub(super) fn recoveries(
     points: &PointGenerator,
 ) -> Vec<(Endpoint, Scenario)> {
     let mut longer = short.clone();
-    longer.workload.duration += RECOVERY_LENGTH;
+    longer.workload.duration += RECOVERY_LENGTH * short.workload.pace;
 
     let mut runs = Vec::new();
     for peers in victims::all(short) {

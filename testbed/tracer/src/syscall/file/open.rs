@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
 use nix::errno::Errno;
 use nix::libc;
 use rustix::event::PollFlags;
 use rustix::fs::{Mode, OFlags, fcntl_getfl, fcntl_setfl};
+use rustix::process::{getegid, geteuid};
 use syscalls::Sysno;
 
 use super::lock::try_again;
@@ -120,7 +121,12 @@ fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
     } else if kind.is_file() && metadata.len() > 0 && !request.has(libc::O_WRONLY) {
         outside::note_read(call, &file);
     }
-    if kind.is_file() && request.has(libc::O_DSYNC) {
+
+    // An overlay may refuse to change the file of another user, which the tracer must see.
+    let is_foreign =
+        || (metadata.uid(), metadata.gid()) != (geteuid().as_raw(), getegid().as_raw());
+    let may_be_refused = request.flags & libc::O_ACCMODE != libc::O_RDONLY && is_foreign();
+    if kind.is_file() && (request.has(libc::O_DSYNC) || may_be_refused) {
         return Ok(Outcome::Return(request.perform(call)?.into()));
     }
     Ok(Outcome::Pass)

@@ -11,6 +11,9 @@ use testbed::judge::{self, Judgement, Outcome};
 use testbed::output::report::Case;
 use testbed::run::repeat::recorded;
 
+const BLIND: &str = "it is not known whether the test that failed has run again; that takes a runner \
+                     which lists its tests, or writes a report to $SPLITBRAIN_JUNIT";
+
 /// The case of a finding whose test has run.
 pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
     let Manifest { finding, test, .. } = &saved.manifest;
@@ -25,12 +28,14 @@ pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
         lines.extend(failure.symptom.why(&failure.report));
     } else if judgement.outcome.is_success() {
         lines.push(format!("the recorded seed no longer fails, and {passed}"));
-        lines.push(strength(rate, passes));
+        lines.push(if result.is_blind { BLIND.to_owned() } else { strength(rate, passes) });
         lines.extend(other_environment(saved, result));
         lines.extend(judgement.failed_checks.iter().map(|check| format!("known failure: {check}")));
     } else {
         lines.push(format!("nothing failed, but the bug may still be there ({passed})"));
-        lines.extend((rate.failed > 0 && passes > 0).then(|| strength(rate, passes)));
+        lines.extend(
+            (rate.failed > 0 && passes > 0 && !result.is_blind).then(|| strength(rate, passes)),
+        );
         lines.push(remedy(&saved.manifest, result));
     }
 
@@ -68,7 +73,7 @@ fn failed(FailedRun { scenario, symptom, report, .. }: &FailedRun, recorded: &st
     let file = Path::new(&scenario.source).file_name().unwrap_or_default().display();
     let run = format!("seed {} of {file}", report.seed);
     match symptom.name() {
-        what if what == recorded => format!("{run} still fails: {what}"),
+        what if symptom.has_name(recorded) => format!("{run} still fails: {what}"),
         what => format!("{run} fails: {what} (the recorded failure was: {recorded})"),
     }
 }

@@ -14,7 +14,8 @@ use crate::spec::scenario::{CountUnit, Scenario, Transport, file};
 use crate::spec::system::{Builtin, Client, text};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::settings::{
-    ClientCapabilities, Levels, Mix, Setting, Values, WorkloadSettings,
+    CONVERGENCE, ClientCapabilities, Levels, Mix, PACE_MAX, Setting, USUAL_RECOVERY, Values,
+    WorkloadSettings,
 };
 use crate::workload::templates::Templates;
 use crate::workload::{ALL, Function, WorkloadKind};
@@ -23,6 +24,7 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Maximum size of a value.
 const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
@@ -278,7 +280,7 @@ fn settings(
         mix: written
             .mix
             .as_ref()
-            .map_or(Ok(default_mix(&capabilities)), |given| mix(given, &capabilities))?,
+            .map_or(Ok(default_mix(client, kind)), |given| mix(given, &capabilities))?,
         levels: written
             .levels
             .as_ref()
@@ -288,7 +290,7 @@ fn settings(
             .unwrap_or(default.duration),
         min_duration: time_in(&written.min_duration, "min_duration", SECOND..=HOUR)?,
         skip: time_in(&written.skip, "skip", Duration::ZERO..=HOUR)?.unwrap_or(default.skip),
-        ops_per_second: number_in(&written.ops_per_second, "ops_per_second", 0.01..=10_000.0)?
+        ops_per_second: number_in(&written.ops_per_second, "ops_per_second", 0.0001..=10_000.0)?
             .unwrap_or(default.ops_per_second),
         deadline,
         timeout: time_in(&written.timeout, "timeout", MILLISECOND..=Duration::MAX)?,
@@ -296,8 +298,9 @@ fn settings(
         stated_min_ok: written.min_ok.as_ref().map(|least| *least.get_ref()),
         convergence: time_in(&written.convergence, "convergence", Duration::ZERO..=HOUR)?
             .unwrap_or(default.convergence),
-        recovery_timeout: time_in(&written.recovery_timeout, "recovery_timeout", SECOND..=HOUR)?
-            .unwrap_or(default.recovery_timeout),
+        recovery_timeout: time_in(&written.recovery_timeout, "recovery_timeout", SECOND..=DAY)?
+            .or(promised_recovery(scenario)),
+        pace: number_in(&written.pace, "pace", 1..=PACE_MAX)?.unwrap_or(default.pace),
         availability_timeout: time_in(
             &written.availability_timeout,
             "availability_timeout",
@@ -369,9 +372,13 @@ fn mix(written: &Spanned<Mix>, client: &ClientCapabilities) -> Located<Mix> {
     Ok(*written.get_ref())
 }
 
-fn default_mix(client: &ClientCapabilities) -> Mix {
-    let share = |function, share| if client.has(function) { share } else { 0 };
-    let delete = share(Function::DELETE, 10);
+fn default_mix(client: &Client, kind: &WorkloadKind) -> Mix {
+    let capabilities = client.capabilities(kind);
+    let share = |function, share| if capabilities.has(function) { share } else { 0 };
+
+    // Maelstrom's stores have no deletes, so stdio nodes get them only on request.
+    let is_of_nodes = client.builtin.is_none() && client.run.is_none();
+    let delete = if is_of_nodes { 0 } else { share(Function::DELETE, 10) };
     let cas = share(Function::CAS, 20);
     Mix { get: 50, set: 40, delete, cas, scan: 0 }
 }
@@ -389,6 +396,12 @@ fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
         return Err((written.span(), problem));
     }
     Ok(*written.get_ref())
+}
+
+/// The system's own `recovery_timeout`. We hold our simulated store to the usual time.
+fn promised_recovery(scenario: &Scenario) -> Option<Duration> {
+    let stated = scenario.variant().recovery_timeout.as_ref().map(|time| time.get_ref().0);
+    stated.or(scenario.profile().is_built_in.then_some(USUAL_RECOVERY))
 }
 
 /// Default of `availability_timeout`. It covers this sequence: the failure of a leader is noticed,
@@ -423,7 +436,7 @@ impl WorkloadSettings {
             burst: 1,
             values: Values::Unique,
             value_bytes: 0,
-            mix: default_mix(&client.capabilities(&WorkloadKind::REGISTER)),
+            mix: default_mix(client, &WorkloadKind::REGISTER),
             levels: client.levels.unwrap_or_default(),
             duration: Duration::from_secs(30),
             min_duration: None,
@@ -432,8 +445,9 @@ impl WorkloadSettings {
             deadline: Duration::from_secs(2),
             timeout: None,
             stated_min_ok: Some(0),
-            convergence: Duration::from_secs(10),
-            recovery_timeout: Duration::from_secs(20),
+            convergence: CONVERGENCE,
+            recovery_timeout: None,
+            pace: 1,
             availability_timeout: Duration::ZERO,
         }
     }

@@ -21,9 +21,10 @@ pub(super) fn start(scenario: &Scenario, written: &FaultFields, table_at: Span) 
     match (&written.at, &written.when, &written.after) {
         // The final reads test a loss, so it may come after the workload.
         (Some(at), None, None) if written.never_ends() => {
-            let latest = HumanDuration(workload.duration + workload.recovery_timeout);
+            let latest = HumanDuration(workload.duration + workload.usual_recovery());
             if *at.get_ref() > latest {
-                let why = format!("is after the workload and its recovery_timeout ({latest})");
+                let why =
+                    format!("is after the workload and the usual time for a recovery ({latest})");
                 return Err(contradiction(at, "at", why));
             }
             Ok(Start::At(at.get_ref().0))

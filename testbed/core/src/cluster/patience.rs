@@ -1,0 +1,84 @@
+//! How long the end of a run waits for a system that does not serve yet, or lacks data.
+//!
+//! Real timeouts and back-offs take minutes, so nothing is called stuck or lost before
+//! `recovery_timeout`. The attempts become ever rarer, and a system that is ready costs none.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::workload::settings::{RECOVERY_TIMEOUT, WorkloadSettings};
+
+/// The default of `recovery_timeout` where the user has to wait for it.
+const REAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for which attempts follow each other closely.
+const EAGER_FOR: Duration = Duration::from_secs(10);
+
+/// The pause before the next attempt, after this time of waiting.
+#[must_use]
+pub fn backoff(shortest: Duration, waited: Duration) -> Duration {
+    shortest.max(waited.saturating_sub(EAGER_FOR) / 4)
+}
+
+/// The time that all waits at the end of a run share.
+pub struct Patience {
+    /// `recovery_timeout`, or its default.
+    pub limit: Duration,
+    /// What each wait gets, even if the earlier ones have used up the limit.
+    least: Duration,
+    began: OnceLock<Instant>,
+    /// The length of the longest wait.
+    longest: Mutex<Duration>,
+}
+
+/// One series of attempts.
+pub struct Wait<'a> {
+    patience: &'a Patience,
+    began: Instant,
+    give_up_at: Instant,
+}
+
+impl Patience {
+    pub(super) fn new(workload: &WorkloadSettings, is_real_time: bool) -> Self {
+        let least = workload.usual_recovery();
+        let default = if is_real_time { REAL_TIMEOUT } else { RECOVERY_TIMEOUT };
+        let limit = workload.recovery_timeout.unwrap_or(default.max(least));
+        Self { limit, least, began: OnceLock::new(), longest: Mutex::default() }
+    }
+
+    /// Begins a wait.
+    pub fn wait(&self) -> Wait<'_> {
+        let now = Instant::now();
+        let end = *self.began.get_or_init(|| now) + self.limit;
+        Wait { patience: self, began: now, give_up_at: end.max(now + self.least) }
+    }
+
+    /// The time that the longest wait has lasted, up to its last attempt.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        *self.longest.lock()
+    }
+}
+
+impl Wait<'_> {
+    /// Whether no further attempt should follow.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        Instant::now() >= self.give_up_at
+    }
+
+    pub(crate) fn is_half_over(&self) -> bool {
+        Instant::now() + self.began.elapsed() >= self.give_up_at
+    }
+
+    /// Sleeps until the next attempt.
+    pub async fn pause(&self, shortest: Duration) {
+        let left = self.give_up_at.saturating_duration_since(Instant::now());
+        sleep(backoff(shortest, self.began.elapsed()).min(left.max(shortest))).await;
+
+        let mut longest = self.patience.longest.lock();
+        *longest = self.began.elapsed().max(*longest);
+    }
+}

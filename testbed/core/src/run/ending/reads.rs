@@ -1,0 +1,233 @@
+//! The final reads, which tell late data from lost data.
+//!
+//! A replica may lag, and a job may wait in a queue that no read shows. So the reads are repeated
+//! while something is missing. If it never comes, a new write shows why: the system is *stuck* if
+//! that is missing too, and has otherwise *lost* the data.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::outcome::{self, Data};
+use checker::{Event, EventKind, History, Value};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use super::{FinalPhase, RETRY_AFTER};
+use crate::cluster::patience::backoff;
+use crate::cluster::session::Session;
+use crate::run::result::{Failure, Shortfall};
+use crate::workload::{Check, Invocation};
+
+/// Shortest delay between two rounds of final reads.
+const ROUND_AFTER: Duration = Duration::from_secs(1);
+
+/// Time for which all replicas must agree on their data to count as having caught up.
+const AGREEMENT_LASTS: Duration = Duration::from_secs(3);
+
+/// Number of further writes to a system that seems stuck. A dead connection may swallow one each.
+const FURTHER_PROBES: usize = 8;
+
+/// Bound on the final reads of a node, for each operation of the run.
+const ANSWERS_PER_OPERATION_MAX: usize = 4;
+
+/// A final read did not succeed in time.
+pub(super) struct Unreadable {
+    /// Its key, if it has one.
+    key: Option<String>,
+}
+
+impl From<Unreadable> for Failure {
+    fn from(Unreadable { key }: Unreadable) -> Self {
+        Self::Unreadable { what: key.map_or("the data".to_owned(), |key| format!("the key {key}")) }
+    }
+}
+
+/// The results of the final reads of one node.
+type Answers = Result<Vec<Value>, Unreadable>;
+
+/// Data that all nodes have returned in each round since some time.
+struct Agreement {
+    data: Vec<Value>,
+    since: Duration,
+}
+
+impl FinalPhase<'_> {
+    /// Reads all data at each node, until nothing is missing or waiting no longer helps.
+    pub(super) async fn read_in_rounds(
+        &self,
+        sessions: &mut Vec<Session>,
+        probes: &[(u32, String)],
+    ) -> Result<(), Unreadable> {
+        let scenario = &self.plan.scenario;
+        let workload = &scenario.workload;
+        let may_lag = scenario.promises().may_be_stale() && !workload.must_converge_in_time();
+
+        let wait = self.record.patience.wait();
+        let mut timeout = workload.usual_recovery();
+        let mut agreement: Option<Agreement> = None;
+        let mut may_probe = true;
+        loop {
+            let is_in_time = !wait.is_over();
+            let answers = self.read_round(sessions, probes, timeout).await;
+            if answers.is_err() && is_in_time && self.follow_leaders(sessions).await {
+                continue;
+            }
+
+            let mut answers = answers?;
+            if !may_lag || !self.is_data_missing() {
+                *self.shortfall.lock() = None;
+                return Ok(());
+            }
+
+            // While the nodes differ or their data changes, they may still be catching up.
+            let now = self.record.now();
+            answers.dedup();
+            agreement = match (<[_; 1]>::try_from(answers), agreement) {
+                (Ok([data]), Some(earlier)) if data == earlier.data => Some(earlier),
+                (Ok([data]), _) => Some(Agreement { data, since: now }),
+                (Err(_), _) => None,
+            };
+            let has_caught_up = self.applies_in_order()
+                && agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS);
+
+            let is_stuck = self.lacks_last_probe();
+            let shortfall = match (is_stuck, wait.is_over()) {
+                (true, true) => Shortfall::Stuck,
+                (false, is_over) if is_over || has_caught_up => Shortfall::Lost,
+                _ => Shortfall::Pending,
+            };
+            *self.shortfall.lock() = Some(shortfall);
+            if shortfall != Shortfall::Pending {
+                return Ok(());
+            }
+
+            if is_stuck && wait.is_half_over() && std::mem::take(&mut may_probe) {
+                for (_, key) in probes.iter().cycle().take(FURTHER_PROBES) {
+                    self.try_probe(sessions, key).await;
+                }
+            }
+            timeout = Duration::ZERO; // From now on, this loop does the waiting.
+            wait.pause(ROUND_AFTER).await;
+        }
+    }
+
+    /// Reads all data at each node once.
+    async fn read_round(
+        &self,
+        sessions: &mut Vec<Session>,
+        probes: &[(u32, String)],
+        timeout: Duration,
+    ) -> Result<Vec<Vec<Value>>, Unreadable> {
+        let reads = std::mem::take(sessions).into_iter().map(|mut session| {
+            let probed = Vec::from_iter(probes.iter().map(|(_, key)| key.clone()));
+            self.on_machine_of(session.number(), async move {
+                let answers = read_all(&mut session, &probed, timeout).await;
+                (session, answers)
+            })
+        });
+
+        let answers: Vec<Answers>;
+        (*sessions, answers) = join_all(reads).await.into_iter().unzip();
+        answers.into_iter().collect()
+    }
+
+    /// Whether no write can still appear once all nodes have a later one. That holds for the
+    /// databases that have a built-in client, and linearizable registers promise it.
+    fn applies_in_order(&self) -> bool {
+        let scenario = &self.plan.scenario;
+        let client = scenario.variant().client();
+        let is_linearizable = scenario.workload.kind.data() == Data::Registers
+            && scenario.promises().has_real_time_order();
+        is_linearizable || (client.builtin.is_some() && !client.is_http())
+    }
+
+    fn is_data_missing(&self) -> bool {
+        match self.plan.scenario.workload.kind.data() {
+            Data::Nothing => self.violates(Check::is_of_losses),
+            data => self.record.with_history(|events| lacks_write(data, events)),
+        }
+    }
+
+    /// Whether a node lacks the last write that was acknowledged after the workload.
+    fn lacks_last_probe(&self) -> bool {
+        let scenario = &self.plan.scenario;
+        let data = scenario.workload.kind.data();
+        if data == Data::Counter {
+            return false; // A sum does not show which add it lacks.
+        }
+
+        let is_probe = |event: &Event| {
+            event.kind == EventKind::Ok
+                && !event.is_final
+                && !scenario.sessions().is_of_workload(event.process)
+        };
+        self.record.with_history(|events| {
+            // Nothing runs beside a probe, so its invocation is the event before its completion.
+            let completion = events.iter().rposition(is_probe);
+            completion.is_some_and(|index| lacks_write(data, &events[index - 1..]))
+        })
+    }
+}
+
+/// Whether these events violate `no_lost_write`. The checks report those that make no history.
+fn lacks_write(data: Data, events: &[Event]) -> bool {
+    let Ok(history) = History::from_events(events) else { return false };
+    outcome::no_lost_write(data, &history, &[]).is_ok_and(|verdict| verdict.is_violated())
+}
+
+/// Performs the final reads of one node. It gives up after `timeout` without anything new.
+async fn read_all(session: &mut Session, probed: &[String], timeout: Duration) -> Answers {
+    let mut answers = Vec::new();
+    let mut reads = session.generator.final_reads(probed);
+    // A wrong node may never run out of new answers.
+    let answers_max = ANSWERS_PER_OPERATION_MAX * session.operations_so_far();
+    let mut known = BTreeSet::new();
+    let mut last_progress = session.now();
+
+    while !reads.is_empty() {
+        let mut has_news = false;
+        for read in &reads {
+            let answer = unordered(read_one(session, read).await?);
+            session.follow_up().await;
+            has_news |= known.insert(answer.clone());
+            answers.push(answer);
+        }
+
+        let further = session.generator.further_reads();
+        if further.is_empty() || (has_news && answers.len() < answers_max) {
+            last_progress = session.now();
+        } else if session.now() < last_progress + timeout {
+            sleep(backoff(RETRY_AFTER, session.now() - last_progress)).await;
+        } else {
+            break; // The node answers, but lacks the rest. The checks report that.
+        }
+        reads = further;
+    }
+    Ok(answers)
+}
+
+/// Repeats a final read until it is `ok`, or our patience ends.
+async fn read_one(session: &mut Session, read: &Invocation) -> Result<Value, Unreadable> {
+    let read = Invocation { is_final: true, ..read.clone() };
+    let patience = session.patience();
+    let wait = patience.wait();
+
+    loop {
+        let completion = session.perform(&read).await;
+        if completion.kind == EventKind::Ok {
+            return Ok(completion.value);
+        }
+        if wait.is_over() {
+            return Err(Unreadable { key: read.key });
+        }
+        wait.pause(RETRY_AFTER).await;
+    }
+}
+
+/// Sorts a list. Nodes that agree may still list the elements of a set in different orders.
+fn unordered(value: Value) -> Value {
+    let Some(elements) = value.as_list() else { return value };
+    let mut elements = elements.to_vec();
+    elements.sort_by_key(Value::as_i64);
+    elements.into_iter().collect()
+}

@@ -1,0 +1,123 @@
+//! The check `majority_serves`: nodes that form a majority, and reach each other, take writes.
+//!
+//! The nemesis records which nodes and links are faulty. Each change may cost an election, so each
+//! period between two changes is judged by itself.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use checker::text::{listed, seconds};
+use checker::{History, NodeEvent, NodeEventKind, Operation, Verdict};
+
+use super::statistics::only_reads;
+use crate::cluster::Endpoint;
+use crate::fault_event::FaultPeriods;
+use crate::spec::scenario::{Fault, Scenario};
+use crate::units::nanoseconds;
+
+pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]) -> Verdict {
+    let mut writes = Vec::from_iter(history.operations().iter().filter(|operation| {
+        scenario.sessions().is_of_workload(operation.process()) && !only_reads(scenario, operation)
+    }));
+    writes.sort_by_key(|write| end_of(write));
+
+    let FaultPeriods(faults) = FaultPeriods::of(events);
+    let mut changes = events.iter().filter(|event| event.kind.has_name("links")).peekable();
+    while let Some(change) = changes.next() {
+        let period = change.time..changes.peek().map_or(u64::MAX, |next| next.time);
+
+        // Nothing says what an action does to its nodes.
+        let has_action = faults.iter().any(|(index, active)| {
+            matches!(scenario.faults[*index].fault, Fault::Action(_))
+                && active.start < period.end
+                && active.end > period.start
+        });
+        if !has_action
+            && let Some(majority) = connected_majority(scenario, &change.kind)
+            && let Some((since, last)) = outage(scenario, &writes, &majority, &period)
+        {
+            let why = format!(
+                "{} could reach each other, but took no write from {} to {}, which is longer than \
+                 availability_timeout",
+                listed(majority.iter().map(|node| Endpoint::Node(*node).to_string())),
+                seconds(since),
+                seconds(end_of(last))
+            );
+            return Verdict::Violated(history.evidence(why, [last]));
+        }
+    }
+    Verdict::Holds
+}
+
+fn end_of(operation: &Operation) -> u64 {
+    operation.completion().map_or(u64::MAX, |reply| reply.time)
+}
+
+/// Finds a time in which no write succeeds, and each of some nodes fails one after the timeout.
+/// Returns its start, and the last of those writes.
+fn outage<'h>(
+    scenario: &Scenario,
+    writes: &[&'h Operation],
+    nodes: &BTreeSet<u64>,
+    period: &Range<u64>,
+) -> Option<(u64, &'h Operation)> {
+    let timeout = nanoseconds(scenario.workload.availability_timeout);
+    let sessions = scenario.sessions();
+    let node_of = |session: u64| sessions.node_of(session % sessions.count());
+
+    // Followers may refuse writes, so it takes a failure at each node.
+    let mut since = period.start;
+    let mut failed_at = BTreeSet::new();
+    for write in writes.iter().filter(|write| period.contains(&end_of(write))) {
+        if write.is_ok() || write.refusal().is_some() {
+            since = end_of(write);
+            failed_at.clear();
+        } else if end_of(write) > since + timeout {
+            failed_at.insert(node_of(write.process()));
+            if nodes.is_subset(&failed_at) {
+                return Some((since, write));
+            }
+        }
+    }
+    None
+}
+
+/// Most of the nodes, if they are healthy and have sound links among them.
+fn connected_majority(scenario: &Scenario, health: &NodeEventKind) -> Option<BTreeSet<u64>> {
+    let NodeEventKind::Links {
+        down,
+        cut,
+        without_coordination,
+        without_clients,
+        slow_disks,
+        slow_links,
+        lossy_links,
+        low_space,
+        ..
+    } = health
+    else {
+        return None;
+    };
+
+    let faulty = [down, slow_disks, low_space].into_iter();
+    let faulty =
+        BTreeSet::from_iter(faulty.chain(without_coordination).chain(without_clients).flatten());
+    let broken = BTreeSet::from_iter([cut, slow_links, lossy_links].into_iter().flatten());
+    let healthy = Vec::from_iter(scenario.topology().nodes().filter(|node| !faulty.contains(node)));
+
+    // Each node in turn gathers all that fit. In a tangle of cuts this may miss a majority, which
+    // only makes the check milder.
+    let gather = |first: &u64| {
+        let mut group = BTreeSet::from([*first]);
+        for &node in &healthy {
+            let reaches = |&member: &u64| {
+                !broken.contains(&(node, member)) && !broken.contains(&(member, node))
+            };
+            if group.iter().all(reaches) {
+                group.insert(node);
+            }
+        }
+        group
+    };
+    healthy.iter().map(gather).find(|group| 2 * group.len() > scenario.cluster.nodes.into())
+}
