@@ -3,13 +3,15 @@
 //! Programs work on real files, which play the part of the page cache. Before each change, an undo
 //! log saves what the change destroys. A sync, or write-back by age, drops the log. A power loss
 //! applies it. So whatever the model misses or drops counts as durable: that can hide a bug, but
-//! cannot invent one. `docs/virtual-disks.md` states the model for users.
+//! cannot invent one. `docs/virtual-disks.md` states the model for users, and
+//! `tests/it/ext4.rs` compares it with a real ext4.
 //!
 //! | file | content |
 //! |---|---|
 //! | `cache.rs` | changes, and the faults that they trigger |
 //! | `durability.rs` | syncs and write-back |
-//! | `sync.rs` | a sync that has begun |
+//! | `journal.rs`, `drive.rs` | the ways of metadata and of data to the disk |
+//! | `sync.rs` | a sync or a transfer that has begun |
 //! | `change.rs`, `undo.rs` | one change, and the undo log of one file |
 //! | `shadow.rs` | the search for stores to a mapped file |
 //! | `crash.rs` | the choice of what survives a power loss |
@@ -25,8 +27,10 @@ mod change;
 mod confined;
 mod crash;
 mod damage;
+mod drive;
 mod durability;
 mod hermetic;
+mod journal;
 mod loss;
 mod names;
 mod outside;
@@ -50,7 +54,7 @@ pub use self::crash::Survival;
 pub use self::loss::{BitFlip, Loss, LossKind};
 pub(crate) use self::names::{NameChange, RemovedFile};
 pub use self::outside::Outside;
-pub(crate) use self::sync::{PendingSync, SyncResult};
+pub(crate) use self::sync::{PendingSync, SyncKind, SyncResult};
 
 /// Handle of a disk. It outlives programs and tracers, and its clones are the same disk.
 ///
@@ -121,6 +125,13 @@ impl Disk {
     #[must_use]
     pub fn has_spared_stores(&self) -> bool {
         self.cache().failed_sync.is_some_and(|failed| failed.has_spared_stores)
+    }
+
+    /// The files that power losses have spared, because their unsynced changes were too large to
+    /// follow.
+    #[must_use]
+    pub fn spared_files(&self) -> Vec<PathBuf> {
+        self.cache().spared.iter().cloned().collect()
     }
 
     /// Ends a failure.

@@ -7,6 +7,7 @@ pub(crate) mod clock_reads;
 pub(crate) mod crash;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
+mod emptied;
 mod exec;
 mod go;
 mod spin;
@@ -34,6 +35,7 @@ use self::aio::Aio;
 use self::crash::{ErrorSignals, Traceback};
 use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
+use self::emptied::EmptiedFile;
 use self::go::Runtime;
 use self::stdio::Stdio;
 pub use self::stdio::Streams;
@@ -87,6 +89,7 @@ pub(crate) struct Tracee {
     pub(crate) writes: u64,
     /// Number of its waits for a futex, which gives the waiters their order.
     pub(crate) futex_waits: u64,
+    emptied: Vec<EmptiedFile>,
     seed: u64,
     last_thread: Number,
 }
@@ -162,6 +165,7 @@ impl Tracee {
             random: ChaCha12Rng::seed_from_u64(seed),
             writes: 0,
             futex_waits: 0,
+            emptied: Vec::new(),
             seed,
             last_thread: MAIN,
         };
@@ -283,6 +287,7 @@ impl Tracee {
         let process = self.processes.remove(&number).expect("the process lives");
         self.note_end(&process.errors, status, cluster);
         cluster.copies.close_all(pid);
+        self.note_closing(pid, None, cluster);
         for description in process.descriptors.into_values() {
             self.descriptions.release(description, cluster.network.as_mut());
         }

@@ -88,6 +88,12 @@ const TOOLS: &[Tool] = &[
                 liblmdb-dev libgdbm-dev golang-go golang-github-coreos-bbolt-dev",
     },
     Tool { name: "jsonschema", probe: "python3 -c 'import jsonschema'" },
+    Tool {
+        // With the right to mount ext4 on them, and virtual time to compare it with.
+        name: "loop devices",
+        probe: "test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true && \
+                unshare -m true && test -x /sbin/mkfs.ext4 && test -w \"$(/sbin/losetup -f)\"",
+    },
     Tool { name: "micromamba", probe: "command -v micromamba" },
     Tool {
         name: "tried servers",

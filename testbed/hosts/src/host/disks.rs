@@ -13,13 +13,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use checker::NodeEvent;
+use checker::text::printable;
 use futures::future::select;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
-use testbed::run::result::RunResult;
+use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{CrashState, DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
@@ -346,5 +347,16 @@ impl Disks {
     /// Adds the losses and the errors to the result of the run.
     pub(crate) fn complete(&self, result: &mut RunResult) {
         std::mem::take(&mut *self.report.lock()).complete(result);
+
+        for (host, HostDisk { disk, .. }) in &self.hosts {
+            for file in disk.spared_files() {
+                let what = format!(
+                    "a power loss has spared {} on {host}, since the disk cannot follow so many \
+                     unsynced bytes; test with smaller files",
+                    printable(&file.to_string_lossy())
+                );
+                result.failures.push(Failure::OutOfReach { what });
+            }
+        }
     }
 }

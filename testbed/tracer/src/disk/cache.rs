@@ -14,17 +14,19 @@ use rustix::fs::{SeekFrom, seek};
 
 use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
 use super::crash::Survival;
+use super::journal::Journal;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
-use super::sync::BackgroundSync;
+use super::sync::{BackgroundSync, SyncKind, Transfer};
 use super::undo::UndoLog;
 use crate::inodes::{Inodes, Serial};
 use crate::sys::path_of;
 
 /// Maximum bytes of the undo logs. Beyond that the oldest files are written back, as they are under
 /// Linux's `dirty_background_bytes`.
-pub(super) const MEMORY_MAX: usize = 16 << 20;
+pub(super) const MEMORY_MAX: usize = 128 << 20;
+const HERMETIC_MEMORY_MAX: usize = 512 << 20;
 
 /// Maximum bytes of a write that can be lost. Each of its pages needs an entry in a log.
 const WRITE_MAX: u64 = 256 << 20;
@@ -42,7 +44,7 @@ pub struct DiskConfig {
     pub seed: u64,
     /// Whether creations, renames and removals are durable only after a sync of their directory.
     pub needs_directory_syncs: bool,
-    /// Whether the new size of a file can reach the disk before the appended data.
+    /// Whether the size of every append can reach the disk before its data.
     pub appends_leave_zeros: bool,
     /// What survives a power loss. By default that is nothing, or is drawn after a torn write.
     pub survival: Option<Survival>,
@@ -141,21 +143,25 @@ pub(crate) struct Cache {
     /// Copies of the files that programs may change through a mapping, until the power is lost.
     pub(super) shadows: BTreeMap<Serial, Shadow>,
     pub(crate) outside: Outside,
-    /// For each file, the sequence number of its last change in the cache of the drive.
-    pub(super) in_drive: BTreeMap<Serial, u64>,
-    /// The sequence number of the last change before the last commit of the journal.
-    pub(super) journal: u64,
+    pub(crate) journal: Journal,
+    pub(super) transfers: Vec<Transfer>,
     /// Files that a program has synced at least once.
     pub(super) synced: BTreeSet<Serial>,
     /// The offset up to which `fallocate` has reserved space for a file.
     reserved: BTreeMap<Serial, u64>,
-    /// Number of changes so far.
+    /// Number of changes of contents and names so far.
+    pub(super) changes: u64,
+    /// Number of events so far: changes, other entries of the journal, transfers and syncs.
     pub(super) sequence: u64,
     pub(super) background: Vec<BackgroundSync>,
     /// The last sync that has failed.
     pub(super) failed_sync: Option<FailedSync>,
     /// The first change that has become durable only because the disk could not follow it.
     pub(super) unfollowed: Option<Unfollowed>,
+    /// The files that were written back for lack of memory and not synced since, with that time.
+    pub(super) overflowed: BTreeMap<Serial, Duration>,
+    /// Those of them that a power loss has met.
+    pub(super) spared: BTreeSet<PathBuf>,
     pub(super) now: Duration,
 }
 
@@ -175,14 +181,17 @@ impl Cache {
             memory: 0,
             shadows: BTreeMap::new(),
             outside: Outside::default(),
-            in_drive: BTreeMap::new(),
-            journal: 0,
+            journal: Journal::default(),
+            transfers: Vec::new(),
             synced: BTreeSet::new(),
             reserved: BTreeMap::new(),
+            changes: 0,
             sequence: 0,
             background: Vec::new(),
             failed_sync: None,
             unfollowed: None,
+            overflowed: BTreeMap::new(),
+            spared: BTreeSet::new(),
             now: Duration::ZERO,
         }
     }
@@ -232,14 +241,29 @@ impl Cache {
         allocated.min(range.end)
     }
 
-    /// Notes that space is reserved for a file up to an offset.
-    pub(crate) fn reserve(&mut self, file: Serial, end: u64) {
+    /// Notes that space is reserved for a range of a file.
+    pub(crate) fn reserve(&mut self, file: Serial, range: Range<u64>) {
         let reserved = self.reserved.entry(file).or_default();
-        *reserved = end.max(*reserved);
+        *reserved = range.end.max(*reserved);
+
+        self.journal.reserve(file, &range);
+        self.after_metadata_change(file, SyncKind::Data);
     }
 
     /// Prepares for a write.
-    pub(crate) fn before_write(&mut self, file: OpenFile<'_>, mut range: Range<u64>) {
+    pub(crate) fn before_write(&mut self, file: OpenFile<'_>, range: Range<u64>) {
+        self.before_overwrite(file, range, Cause::Call);
+    }
+
+    /// Prepares for the punching of a hole, which has no data to wait for.
+    pub(crate) fn before_hole(&mut self, file: OpenFile<'_>, range: Range<u64>) {
+        if !range.is_empty() {
+            self.before_overwrite(file, range.clone(), Cause::Hole);
+            self.send_to_drive(file.serial, &range);
+        }
+    }
+
+    fn before_overwrite(&mut self, file: OpenFile<'_>, mut range: Range<u64>, cause: Cause) {
         let is_best_victim = !tears(&range).is_empty() && self.synced.contains(&file.serial);
         if range.is_empty() {
             return;
@@ -250,7 +274,7 @@ impl Cache {
             let pages = whole_pages(&range);
             range = pages.start..pages.end.min(file.size).max(range.end);
         }
-        if self.record(file, Edit::Write(range)) {
+        if self.record(file, Edit::Write(range), cause) {
             self.offer_for_tearing(is_best_victim);
         }
     }
@@ -266,18 +290,20 @@ impl Cache {
 
     /// Prepares for a change of the size.
     pub(crate) fn before_resize(&mut self, file: OpenFile<'_>, size: u64) {
+        // The times change, even if the size stays.
+        self.after_metadata_change(file.serial, SyncKind::Full);
         if size < file.size {
             self.reserved.entry(file.serial).and_modify(|reserved| *reserved = size.min(*reserved));
         }
 
         let is_urgent = self.armed.get(&DiskFailure::TornWrite).is_some_and(|torn| torn.is_urgent);
-        if size != file.size && self.record(file, Edit::Resize(size)) && is_urgent {
+        if size != file.size && self.record(file, Edit::Resize(size), Cause::Call) && is_urgent {
             self.trigger(DiskFailure::TornWrite);
         }
     }
 
     /// Saves what a change will destroy. Returns `false` if the change is durable at once.
-    fn record(&mut self, file: OpenFile<'_>, edit: Edit) -> bool {
+    fn record(&mut self, file: OpenFile<'_>, edit: Edit, cause: Cause) -> bool {
         if !self.is_tracking {
             return false;
         }
@@ -292,12 +318,17 @@ impl Cache {
         let fits = !is_huge && destroyed.end - destroyed.start < self.memory_max() as u64;
         let old_bytes = if fits { file.read(destroyed) } else { None };
         let Some(old_bytes) = old_bytes else {
-            self.note_unfollowed(if fits { Unfollowed::Content } else { Unfollowed::TooManyBytes });
+            if fits {
+                self.note_unfollowed(Unfollowed::Content);
+            } else {
+                self.note_overflow(file.serial);
+            }
+            self.commit_journal(self.sequence);
             self.drop_log(file.serial);
             return false;
         };
 
-        self.log(file.serial, edit, Cause::Call, file.size, old_bytes);
+        self.log(file.serial, edit, cause, file.size, old_bytes);
         true
     }
 
@@ -310,31 +341,61 @@ impl Cache {
             self.drop_log(file);
         }
 
+        self.changes += 1;
         self.sequence += 1;
-        let sequence = self.sequence;
-        let time = self.now;
-        let change = Change { sequence, time, edit, cause, is_durable: false, old_size, old_bytes };
+        let change = Change {
+            sequence: self.sequence,
+            time: self.now,
+            edit,
+            cause,
+            is_durable: false,
+            allocates: false,
+            sent_at: None,
+            size_journaled_at: None,
+            old_size,
+            old_bytes,
+        };
 
+        // Every change moves the times of its file.
+        let mut needed_by = SyncKind::Full;
         let log = self.logs.entry(file).or_default();
-        for part in change.into_pages() {
+        for mut part in change.into_pages() {
+            part.allocates = self.journal.allocate(file, &part);
             self.memory += part.memory();
-            log.push(part);
+            if log.record(part) {
+                needed_by = SyncKind::Data;
+            }
         }
+        self.journal.enter_for(file, needed_by, self.sequence, self.now);
         self.limit_memory();
     }
 
     fn memory_max(&self) -> usize {
-        MEMORY_MAX * self.limit_factor()
+        if self.config.is_hermetic { HERMETIC_MEMORY_MAX } else { MEMORY_MAX }
     }
 
-    /// Writes back the files with the oldest changes, until the logs fit into their memory.
+    /// Makes the logs fit into their memory. The last resort is to write back the oldest files.
     fn limit_memory(&mut self) {
-        while self.memory > self.memory_max() {
-            self.note_unfollowed(Unfollowed::TooManyBytes);
-            let oldest_changes = self.logs.values().filter_map(UndoLog::oldest);
-            let Some(first) = oldest_changes.map(|change| change.sequence).min() else { return };
+        if self.memory <= self.memory_max() {
+            return;
+        }
+        if !self.config.is_hermetic {
+            self.memory -= self.logs.values_mut().map(UndoLog::merge_overwrites).sum::<usize>();
+        }
+
+        // Without some room, each further write would go through all logs again.
+        while self.memory > self.memory_max() / 8 * 7 {
+            let ages =
+                self.logs.iter().filter_map(|(file, log)| Some((log.oldest()?.sequence, *file)));
+            let Some((first, file)) = ages.min() else { return };
+            self.note_overflow(file);
             self.commit_where(u64::MAX, |oldest| oldest.sequence == first);
         }
+    }
+
+    fn note_overflow(&mut self, file: Serial) {
+        self.note_unfollowed(Unfollowed::TooManyBytes);
+        self.overflowed.insert(file, self.now);
     }
 
     /// Notes that a program can change a file through a mapping.
@@ -389,14 +450,9 @@ impl Cache {
         }
     }
 
-    /// Whether changes of directories can be lost.
-    pub(crate) fn tracks_names(&self) -> bool {
-        self.is_tracking && self.config.needs_directory_syncs
-    }
-
     /// Saves what is about to be removed, if its removal can be lost.
     pub(crate) fn before_removal(&self, path: &Path) -> Option<RemovedFile> {
-        if !self.tracks_names() {
+        if !self.is_tracking {
             return None;
         }
         RemovedFile::save(&self.config.directory.join(path))
@@ -404,14 +460,18 @@ impl Cache {
 
     /// Notes that the entries of some directories have changed.
     pub(crate) fn after_name_change(&mut self, directories: Vec<Serial>, change: NameChange) {
-        if self.tracks_names() {
-            self.sequence += 1;
-            self.names.push(Entry { sequence: self.sequence, time: self.now, directories, change });
-            if self.names.trim(self.limit_factor()) {
-                self.note_unfollowed(Unfollowed::TooManyNames);
-            }
-        } else {
-            self.commit_journal();
+        if !self.is_tracking {
+            return;
+        }
+
+        self.changes += 1;
+        self.sequence += 1;
+        self.journal.enter(self.sequence, self.now);
+        self.names.push(Entry { sequence: self.sequence, time: self.now, directories, change });
+
+        if let Some(last) = self.names.trim(self.limit_factor()) {
+            self.note_unfollowed(Unfollowed::TooManyNames);
+            self.commit_journal(last);
         }
     }
 }

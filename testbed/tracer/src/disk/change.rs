@@ -47,18 +47,52 @@ pub(super) enum Cause {
     Stores,
     /// The file has grown for the write that follows.
     Growth,
+    /// `fallocate` has punched a hole, which reads like a write of zeros.
+    Hole,
+}
+
+/// The sequence numbers up to which the journal is committed, and the drive is flushed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Progress {
+    pub(super) committed: u64,
+    pub(super) flushed: u64,
+}
+
+impl Progress {
+    /// Whether the size that a change gives to its file is on the disk.
+    pub(super) fn covers_size(self, change: &Change) -> bool {
+        change.size_journaled_at.is_some_and(|entry| entry <= self.committed)
+    }
+
+    /// Whether the page that a change has dirtied is on the disk, with the block that it allocates.
+    pub(super) fn covers_data(self, change: &Change) -> bool {
+        let last = if change.allocates { self.committed } else { self.flushed };
+        change.sent_at.is_some_and(|sent| sent <= last)
+    }
+
+    /// Whether all of a change is on the disk, provided that the earlier ones of its page are.
+    pub(super) fn covers(self, change: &Change) -> bool {
+        (change.written().is_none() || self.covers_data(change))
+            && (!change.changes_size() || self.covers_size(change))
+    }
 }
 
 /// An edit, with what is needed to undo it. In a log, no write spans two pages.
 #[derive(Debug)]
 pub(super) struct Change {
-    /// Position among all changes of the disk. The parts of one write have the same.
+    /// Position among all events of the disk. The parts of one write have the same.
     pub(super) sequence: u64,
     pub(super) time: Duration,
     pub(super) edit: Edit,
     pub(super) cause: Cause,
     /// Whether it is known to be on the disk, although earlier changes may not be.
     pub(super) is_durable: bool,
+    /// Whether it is the first write to a page that has no block.
+    pub(super) allocates: bool,
+    /// The sequence number at which its data has reached the drive.
+    pub(super) sent_at: Option<u64>,
+    /// The sequence number at which its new size has entered the journal.
+    pub(super) size_journaled_at: Option<u64>,
     pub(super) old_size: u64,
     /// The content of [`Edit::destroys`]. What is missing at the end was zeros.
     pub(super) old_bytes: Vec<u8>,
@@ -90,6 +124,39 @@ impl Change {
         self.written().is_none() && self.cause == Cause::Call
     }
 
+    /// Whether it changes metadata that is needed to read the file.
+    pub(super) fn needs_journal(&self) -> bool {
+        self.allocates || self.changes_size()
+    }
+
+    /// Whether it has a new size that is not in the journal yet.
+    pub(super) fn is_size_delayed(&self) -> bool {
+        self.changes_size() && self.size_journaled_at.is_none()
+    }
+
+    pub(super) fn is_hole(&self) -> bool {
+        self.cause == Cause::Hole
+    }
+
+    /// The number of the page of a write.
+    pub(super) fn page(&self) -> Option<u64> {
+        Some(self.written()?.start / PAGE)
+    }
+
+    /// The number of the page that it makes dirty. A truncation clears the rest of its last page.
+    pub(super) fn dirtied_page(&self) -> Option<u64> {
+        let size = self.new_size();
+        let cuts_page = size < self.old_size && !size.is_multiple_of(PAGE);
+        if cuts_page { Some(size / PAGE) } else { self.page() }
+    }
+
+    /// Lets the undoing of a truncation leave zeros in the rest of its last page.
+    pub(super) fn forget_rest_of_page(&mut self) {
+        let size = self.new_size();
+        let rest = self.old_bytes.len().min((size.next_multiple_of(PAGE) - size) as usize);
+        self.old_bytes[..rest].fill(0);
+    }
+
     /// Ends a write at an offset within it, and returns the rest.
     pub(super) fn split_off(&mut self, offset: u64) -> Option<Self> {
         let range = self.written().filter(|range| range.start < offset && offset < range.end)?;
@@ -112,10 +179,15 @@ impl Change {
     /// Turns an append into a write over zeros, and returns the growth that precedes that.
     pub(super) fn take_growth(&mut self) -> Option<Self> {
         let end = self.written().filter(|_| self.changes_size())?.end;
+        Some(self.take_growth_to(end))
+    }
+
+    /// Takes the growth up to a size out of an append.
+    pub(super) fn take_growth_to(&mut self, size: u64) -> Self {
         let growth =
-            Self { edit: Edit::Resize(end), cause: Cause::Growth, old_bytes: Vec::new(), ..*self };
-        self.old_size = end;
-        Some(growth)
+            Self { edit: Edit::Resize(size), cause: Cause::Growth, old_bytes: Vec::new(), ..*self };
+        self.old_size = size;
+        growth
     }
 
     /// The destroyed bytes within a range, and their offset.

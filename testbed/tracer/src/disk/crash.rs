@@ -6,15 +6,17 @@
 //! - A write needs the earlier writes to its page, since a page is written whole.
 //! - A write needs the last change of the size that has affected its page.
 //! - A change of a size needs the earlier ones of its file. An append is one, and so has no gaps.
-//!   If appends can leave zeros, the growth is a change of its own, which needs no data.
-//! - With a journal, whatever may allocate blocks needs the earlier truncations of all files.
+//!   But the growth is a change of its own, which needs no data, if it is in the committed part of
+//!   the journal, or if all appends can leave zeros.
+//! - With a journal, a name, a size or a new block needs the earlier entries of all files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
-use super::change::{Cause, Change, PAGE, SECTOR, pages, tears};
+use super::change::{Cause, Change, Progress, SECTOR, pages, tears};
+use super::names::NameLog;
 use super::undo::UndoLog;
 use crate::inodes::Serial;
 
@@ -35,7 +37,7 @@ pub enum Survival {
     Torn,
     /// A random subset.
     Subset,
-    /// The changes of sizes.
+    /// The changes of sizes and names.
     Sizes,
 }
 
@@ -64,8 +66,8 @@ pub(super) struct Crash<'a> {
     /// The sequence number of the change during which the disk has stopped, if any.
     pub(super) torn: Option<u64>,
     pub(super) appends_leave_zeros: bool,
-    /// The sequence number up to which the journal is on the disk, if the model has one.
-    pub(super) journal: Option<u64>,
+    pub(super) has_journal: bool,
+    pub(super) progress: Progress,
     /// The files that programs have ever synced.
     pub(super) synced: &'a BTreeSet<Serial>,
 }
@@ -83,8 +85,14 @@ struct Step {
 struct Steps(Vec<Step>);
 
 impl Crash<'_> {
-    /// Marks the changes that survive as durable.
-    pub(super) fn decide(&self, logs: &mut BTreeMap<Serial, UndoLog>, rng: &mut impl Rng) {
+    /// Marks the changes that survive as durable. Returns the sequence number up to which the
+    /// changes of names survive.
+    pub(super) fn decide(
+        mut self,
+        logs: &mut BTreeMap<Serial, UndoLog>,
+        names: &NameLog,
+        rng: &mut impl Rng,
+    ) -> u64 {
         let mut steps = Steps::take_from(logs);
         let last = match self.torn {
             // A header is too small to be chosen for a tear, but often follows before the sync.
@@ -104,12 +112,12 @@ impl Crash<'_> {
         // A disk on which an append can leave zeros can also leave a shorter file.
         let loses_all_data = matches!(self.survival, Survival::Nothing | Survival::Sizes);
         if self.appends_leave_zeros && (loses_all_data || rng.random()) {
-            steps.separate_growth();
+            steps.separate_growth(|_| true);
         }
-        steps.link_within_files();
-        if self.journal.is_some() {
-            steps.link_through_journal();
+        if self.has_journal && self.survival == Survival::Sizes && self.torn.is_none() {
+            self.progress.committed = u64::MAX;
         }
+        self.link(&mut steps);
 
         self.select(&mut steps, last, rng);
         if !self.appends_leave_zeros {
@@ -121,16 +129,52 @@ impl Crash<'_> {
                 None => (change.sequence, 0) >= tear,
             });
         }
+
+        // The journal may have committed at any time, and has done so if anything needs that.
+        let mut committed = self.last_name(names, rng);
+        if self.has_journal {
+            committed = committed.max(steps.needed_commit()).max(self.progress.committed);
+            self.progress.committed = committed;
+            self.progress.flushed = self.progress.flushed.max(committed);
+            self.link(&mut steps);
+        }
+
         steps.keep(|_, change| self.is_certain(change));
+        steps.keep_flushed(self.progress);
 
         for Step { file, change, survives, .. } in steps.0 {
             logs.entry(file).or_default().push(Change { is_durable: survives, ..change });
         }
+        committed
     }
 
-    /// Whether a change survives in every state.
+    /// Finds what each step needs.
+    fn link(&self, steps: &mut Steps) {
+        steps.separate_growth(|change| self.progress.covers_size(change));
+        steps.link_within_files();
+        if self.has_journal {
+            steps.link_through_journal();
+        }
+    }
+
+    /// Draws the sequence number up to which the changes of names survive.
+    fn last_name(&self, names: &NameLog, rng: &mut impl Rng) -> u64 {
+        let sequences = names.sequences();
+        let kept = &sequences[..self.survival.names(sequences.len(), rng)];
+        let last = kept.last().copied().unwrap_or(0);
+
+        // The journal of a disk that has stopped takes no more entries.
+        self.torn.filter(|_| self.has_journal).map_or(last, |torn| last.min(torn - 1))
+    }
+
+    /// Whether a change survives in every state, with all that it needs. Flushed data in an old
+    /// block needs nothing, and is left to [`Steps::keep_flushed`].
     fn is_certain(&self, change: &Change) -> bool {
-        change.is_durable || (change.is_journaled() && Some(change.sequence) <= self.journal)
+        if self.has_journal && self.progress.covers(change) {
+            change.needs_journal()
+        } else {
+            change.is_durable
+        }
     }
 
     /// Applies [`Self::survival`]. `last` is the sequence number of the last write.
@@ -141,7 +185,9 @@ impl Crash<'_> {
             Survival::Sizes => steps.keep(|_, change| change.written().is_none()),
             Survival::Torn => steps.keep(|_, _| true),
             Survival::AllButOne => {
-                let open = steps.of_one_file(|step| !self.is_certain(&step.change), rng);
+                let is_open =
+                    |step: &Step| !step.change.is_durable && !self.progress.covers(&step.change);
+                let open = steps.of_one_file(is_open, rng);
                 let skipped = if rng.random() { open.len().saturating_sub(RECENT) } else { 0 };
                 let victim = open[skipped..].choose(rng).copied();
 
@@ -169,7 +215,7 @@ impl Step {
 
     /// The file and the number of the page of a write.
     fn page(&self) -> Option<(Serial, u64)> {
-        Some((self.file, self.change.written()?.start / PAGE))
+        Some((self.file, self.change.page()?))
     }
 }
 
@@ -239,10 +285,41 @@ impl Steps {
         Some(offset)
     }
 
-    fn separate_growth(&mut self) {
+    /// Makes the growth of some appends a step of its own. That breaks the links between steps.
+    fn separate_growth(&mut self, is_selected: impl Fn(&Change) -> bool) {
         for mut step in std::mem::take(&mut self.0) {
-            self.0.extend(step.change.take_growth().map(|growth| Step::new(step.file, growth)));
+            step.needs.clear();
+            if is_selected(&step.change)
+                && let Some(growth) = step.change.take_growth()
+            {
+                self.0.push(Step { survives: step.survives, ..Step::new(step.file, growth) });
+            }
             self.0.push(step);
+        }
+    }
+
+    /// The sequence number up to which the journal must be committed for the steps that survive.
+    fn needed_commit(&self) -> u64 {
+        let last = self.0.iter().rfind(|step| step.survives && step.change.needs_journal());
+        last.map_or(0, |step| step.change.sequence - 1)
+    }
+
+    /// Lets flushed data survive whose page has a block, as far as the size of its file reaches.
+    fn keep_flushed(&mut self, progress: Progress) {
+        self.separate_growth(|change| progress.covers_data(change) && !change.old_bytes.is_empty());
+
+        let mut without_block = BTreeSet::new();
+        for step in self.0.iter_mut().filter(|step| !step.survives) {
+            if step.change.allocates {
+                without_block.insert(step.page());
+            }
+            if step.change.is_journaled() && progress.covers_data(&step.change) {
+                step.change.forget_rest_of_page();
+            }
+
+            step.survives = progress.covers_data(&step.change)
+                && !step.change.changes_size()
+                && !without_block.contains(&step.page());
         }
     }
 
@@ -276,8 +353,7 @@ impl Steps {
     fn link_through_journal(&mut self) {
         let mut last_entry = None;
         for (index, Step { change, needs, .. }) in self.0.iter_mut().enumerate() {
-            // Zeros may have been a hole.
-            if change.changes_size() || change.old_bytes.iter().all(|byte| *byte == 0) {
+            if change.needs_journal() {
                 needs.extend(last_entry);
             }
             if change.is_journaled() {
@@ -289,7 +365,10 @@ impl Steps {
     /// Lets a write into an empty file survive whole, if its beginning does. With delayed
     /// allocation it gets its blocks and its size at once. LMDB relies on that.
     fn complete_first_writes(&mut self) {
-        let begun = self.0.iter().filter(|step| step.survives && step.change.old_size == 0);
+        let begun = self
+            .0
+            .iter()
+            .filter(|step| step.survives && step.page().is_some() && step.change.old_size == 0);
         let begun: BTreeSet<u64> = begun.map(|step| step.change.sequence).collect();
         self.keep(|_, change| begun.contains(&change.sequence));
     }

@@ -15,6 +15,7 @@ use super::cache::{Cache, DiskFailure};
 use super::change::PAGE;
 use super::confined::{check_links, check_root, resolve};
 use super::crash::{Crash, Survival};
+use super::journal::Journal;
 use super::loss::{BitFlip, Loss};
 use crate::inodes::FileId;
 use crate::sys::path_of;
@@ -64,7 +65,8 @@ impl Cache {
             survival: self.config.survival.unwrap_or(default),
             torn,
             appends_leave_zeros: self.config.appends_leave_zeros,
-            journal: (!self.config.needs_directory_syncs).then_some(self.journal),
+            has_journal: self.has_journal(),
+            progress: self.journal.progress,
             synced: &self.synced,
         }
     }
@@ -75,12 +77,14 @@ impl Cache {
         self.shadows.clear();
         self.advance(now);
         self.background.clear();
+        self.transfers.clear();
 
         // A directory without permissions would hide its files from the steps below.
         self.reset_attributes()?;
 
         let mut logs = std::mem::take(&mut self.logs);
-        let names = std::mem::take(&mut self.names);
+        let mut names = std::mem::take(&mut self.names);
+        let overflowed = std::mem::take(&mut self.overflowed);
         self.memory = 0;
 
         // A log knows neither a path, which may change, nor a descriptor, of which there are few.
@@ -97,9 +101,15 @@ impl Cache {
         let mut undoable = BTreeMap::new();
         let mut changed = Vec::new();
         for file in files {
-            if let Some(inode) = self.inodes.find(FileId::of(&file.metadata), file.metadata.nlink())
-                && let Some(mut log) = logs.remove(&inode.serial)
-            {
+            let Some(inode) = self.inodes.find(FileId::of(&file.metadata), file.metadata.nlink())
+            else {
+                continue;
+            };
+            if overflowed.contains_key(&inode.serial) {
+                self.spared.insert(file.name.clone());
+            }
+
+            if let Some(mut log) = logs.remove(&inode.serial) {
                 if self.config.is_hermetic {
                     log.lead_to(file.metadata.len());
                 }
@@ -112,9 +122,10 @@ impl Cache {
 
         // The crash points of a run share its seed, and each needs draws of its own.
         let mut rng = ChaCha12Rng::seed_from_u64(self.rng.random());
-        rng.set_stream(self.sequence);
+        rng.set_stream(self.changes);
         let crash = self.crash(&mut rng);
-        crash.decide(&mut undoable, &mut rng);
+        let last_name = crash.decide(&mut undoable, &names, &mut rng);
+        self.journal = Journal::default();
 
         let mut losses = Vec::new();
         for (serial, DiskFile { name, kept_at, metadata }) in changed {
@@ -128,8 +139,9 @@ impl Cache {
             losses.extend(undoable.remove(&serial).unwrap_or_default().undo(&file, &name)?);
         }
 
-        let kept = crash.survival.names(names.len(), &mut rng);
-        losses.extend(names.undo(kept, &self.config.directory, &mut self.inodes)?);
+        // This closes the descriptors of removed files, which the loop above needs.
+        names.commit_until(last_name);
+        losses.extend(names.undo(&self.config.directory, &mut self.inodes)?);
 
         // Removed files have come back with their attributes.
         self.reset_attributes()?;

@@ -1,4 +1,4 @@
-//! The ways in which changes become durable: syncs, write-back, and commits of the journal.
+//! What makes changes durable: syncs, and the passing of time.
 
 use std::ops::Range;
 use std::os::fd::AsFd as _;
@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use rand::Rng as _;
+use rustix::fs::{FileType, fstat};
 
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile, Unfollowed};
 use super::change::Change;
 use super::names::NameLog;
-use super::sync::{BackgroundSync, PendingSync, SyncResult};
+use super::sync::{BackgroundSync, PendingSync, SyncKind, SyncResult};
 use super::undo::UndoLog;
 use crate::inodes::Serial;
 
@@ -25,7 +26,7 @@ const WRITE_BACK_INTERVAL_SECONDS: u64 = 5;
 const DIRTY_EXPIRE: Duration = Duration::from_secs(30);
 
 impl Cache {
-    /// Sets the time, and catches up on write-back, which therefore needs no timer.
+    /// Sets the time, and catches up on commits and write-back, which therefore need no timer.
     pub(crate) fn advance(&mut self, now: Duration) {
         let round = |time: Duration| time.as_secs() - time.as_secs() % WRITE_BACK_INTERVAL_SECONDS;
         let is_due = round(now) > round(self.now);
@@ -36,13 +37,24 @@ impl Cache {
 
         self.now = self.now.max(now);
         self.end_background_syncs();
-        if !is_due || self.is_frozen() || self.config.is_hermetic {
+        if !self.is_stalled() {
+            self.end_transfers(|transfer| transfer.end <= now);
+        }
+        if self.is_frozen() || self.config.is_hermetic {
+            return;
+        }
+
+        if self.journal.is_due(now) {
+            self.commit_journal(self.sequence);
+        }
+        if !is_due {
             return;
         }
 
         let has_expired = |time: Duration| time + DIRTY_EXPIRE <= Duration::from_secs(round(now));
         self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
         self.names.commit(|entry| has_expired(entry.time));
+        self.overflowed.retain(|_, time| !has_expired(*time));
     }
 
     /// Looks for stores, and offers the last of them to a torn write.
@@ -65,13 +77,16 @@ impl Cache {
     /// Makes the logged changes of a file durable.
     pub(super) fn drop_log(&mut self, file: Serial) {
         if let Some(mut log) = self.logs.remove(&file) {
+            if log.needs_journal() {
+                self.commit_journal(self.sequence);
+            }
             self.memory -= log.commit(u64::MAX);
         }
     }
 
     /// Makes all names durable as they are, for a change that cannot be followed.
     pub(crate) fn give_up_names(&mut self) {
-        if self.tracks_names() {
+        if self.is_tracking {
             self.note_unfollowed(Unfollowed::Name);
         }
         self.write_back_names();
@@ -79,9 +94,7 @@ impl Cache {
 
     fn write_back_names(&mut self) {
         self.names = NameLog::default();
-        if !self.config.needs_directory_syncs {
-            self.commit_journal();
-        }
+        self.commit_journal(self.sequence);
     }
 
     /// Makes everything durable. The programs must be dead, so their mappings have ended.
@@ -89,17 +102,25 @@ impl Cache {
         self.find_all_stores();
         self.shadows.clear();
         self.commit_where(u64::MAX, |_| true);
+        self.overflowed.clear();
         self.write_back_names();
     }
 
     /// Makes changes up to a sequence number durable, in the files whose oldest one is selected.
     pub(super) fn commit_where(&mut self, last: u64, is_selected: impl Fn(&Change) -> bool) {
+        let mut needs_journal = false;
         self.logs.retain(|_, log| {
             if log.oldest().is_some_and(&is_selected) {
+                needs_journal |= log.needs_journal();
                 self.memory -= log.commit(last);
             }
             !log.is_empty()
         });
+
+        // A size or a block cannot be durable without the earlier entries of the journal.
+        if needs_journal {
+            self.commit_journal(last.min(self.sequence));
+        }
     }
 
     /// Whether the disk has stopped making anything durable by itself.
@@ -107,35 +128,40 @@ impl Cache {
         self.is_stalled() || self.is_armed(DiskFailure::IgnoredSyncs)
     }
 
-    /// Notes that the changes of a file have reached the volatile cache of the drive. The sync of
-    /// any file flushes that.
-    pub(crate) fn send_to_drive(&mut self, file: Serial) {
-        self.in_drive.insert(file, self.sequence);
+    /// Whether a sync of one file can save the metadata of others. The strict model promises that
+    /// no more than `fsync(2)` does.
+    pub(super) fn has_journal(&self) -> bool {
+        !self.config.needs_directory_syncs
     }
 
-    /// Makes the changes in the drive durable, up to a sequence number. A flush does not cover what
-    /// arrives while it is under way.
-    fn flush_drive(&mut self, last: u64) {
-        self.in_drive.retain(|file, sent| {
-            if let Some(log) = self.logs.get_mut(file) {
-                self.memory -= log.commit(last.min(*sent));
-            }
-            *sent > last
-        });
-    }
-
-    /// A name cannot become durable alone. The journal has the earlier changes of sizes, too, and
-    /// its commit flushes the drive.
-    pub(super) fn commit_journal(&mut self) {
-        if !self.is_armed(DiskFailure::IgnoredSyncs) {
-            self.journal = self.sequence;
-            self.flush_drive(self.sequence);
+    /// Notes that a call has changed the metadata of a file. `needed_by` is the weakest sync that
+    /// waits for that.
+    pub(crate) fn after_metadata_change(&mut self, file: Serial, needed_by: SyncKind) {
+        if self.is_tracking {
+            self.sequence += 1;
+            self.journal.enter_for(file, needed_by, self.sequence, self.now);
         }
+    }
+
+    /// Commits the journal up to a sequence number. That flushes the drive, too.
+    pub(super) fn commit_journal(&mut self, last: u64) {
+        if !self.has_journal() || self.is_armed(DiskFailure::IgnoredSyncs) {
+            return;
+        }
+
+        self.journal.commit(last, self.now);
+        self.names.commit_until(last);
+        self.flush_drive(last);
     }
 
     /// Begins the sync of a part of a file, or with `None` that of the whole disk. It covers only
     /// what has happened until now.
-    pub(crate) fn begin_sync(&mut self, file: Option<Serial>, range: Range<u64>) -> PendingSync {
+    pub(crate) fn begin_sync(
+        &mut self,
+        file: Option<Serial>,
+        range: Range<u64>,
+        kind: SyncKind,
+    ) -> PendingSync {
         self.offer_stores(true, |cache| match file {
             Some(file) => cache.find_stores(file, &range),
             None => cache.find_all_stores(),
@@ -145,7 +171,9 @@ impl Cache {
         if !self.delay.is_zero() {
             self.delayed_until = self.delayed_until.max(self.now + duration);
         }
-        PendingSync { last: self.sequence, range, began: self.now, duration }
+
+        self.sequence += 1;
+        PendingSync { last: self.sequence, range, kind, began: self.now, duration }
     }
 
     /// Lets a sync end by itself when its time has come, unless the power is lost before.
@@ -194,7 +222,7 @@ impl Cache {
     /// Ends the sync of a file or a directory, or with `None` that of the whole disk.
     pub(crate) fn end_sync(
         &mut self,
-        PendingSync { last, range, began, .. }: PendingSync,
+        PendingSync { last, range, kind, began, .. }: PendingSync,
         file: Option<OpenFile<'_>>,
     ) -> Result<(), Errno> {
         if self.trigger(DiskFailure::IgnoredSyncs) {
@@ -206,13 +234,17 @@ impl Cache {
 
         let Some(file) = file else {
             self.commit_where(last, |_| true);
-            self.names.commit(|entry| entry.sequence <= last);
+            self.names.commit_until(last);
+            self.commit_journal(last);
+            self.overflowed.retain(|_, time| *time > began);
             return Ok(());
         };
 
         self.synced.insert(file.serial);
-        self.names
-            .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
+        if !self.has_journal() {
+            self.names
+                .commit(|entry| entry.sequence <= last && entry.directories.contains(&file.serial));
+        }
 
         // An armed failure strikes once, and only a sync that has something to write.
         let oldest = self.logs.get(&file.serial).and_then(UndoLog::oldest);
@@ -222,15 +254,23 @@ impl Cache {
             && self.trigger(DiskFailure::FailedSync);
         let has_spared_stores = fails && self.logs[&file.serial].has_stores();
 
+        if !fails {
+            self.transfer(file.serial, &range, last);
+        }
         if let Some(log) = self.logs.get_mut(&file.serial) {
             if fails
                 && let Some(reader) = file.reopen()
-                && let Ok(freed) = log.fail(last, &reader)
+                && let Ok(freed) = log.fail(last, self.journal.progress, &reader)
             {
                 self.memory -= freed;
             } else {
                 self.memory -= log.commit_range(last, &range);
             }
+        }
+
+        // ext4 commits for every directory, but for a file only if it has metadata to save.
+        if self.journal.is_needed_by(file.serial, kind) || is_directory(file) {
+            self.commit_journal(last);
         }
         if fails {
             self.failed_sync =
@@ -247,6 +287,12 @@ impl Cache {
         }
 
         self.flush_drive(last);
+        self.end_transfers(|transfer| transfer.sequence <= last);
+        self.overflowed.retain(|other, time| *other != file.serial || *time > began);
         Ok(())
     }
+}
+
+fn is_directory(file: OpenFile<'_>) -> bool {
+    fstat(file.descriptor).is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_dir())
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 use super::cache::{Cache, Unfollowed};
 use crate::inodes::Serial;
 
-/// How much larger the undo logs may grow than those of an ordinary disk.
+/// How much larger the log of names may grow than that of an ordinary disk.
 const LIMIT_FACTOR: usize = 32;
 
 /// The permissions of all files and directories after a power loss. `chmod` has no stop, so the
@@ -21,7 +21,7 @@ const LIMIT_FACTOR: usize = 32;
 const MODE: u32 = 0o700;
 
 impl Cache {
-    /// The factor for the limits of the undo logs.
+    /// The factor for the limits of the log of names.
     pub(super) fn limit_factor(&self) -> usize {
         if self.config.is_hermetic { LIMIT_FACTOR } else { 1 }
     }

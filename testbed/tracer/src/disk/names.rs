@@ -1,5 +1,4 @@
-//! The undo log of creations, renames and removals, for the model in which they are durable only
-//! after a sync of their directory.
+//! The undo log of creations, renames and removals.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File, Permissions};
@@ -147,19 +146,25 @@ impl NameLog {
     }
 
     /// Makes the oldest changes durable, until the log is within a multiple of its limits. Returns
-    /// whether there were any.
-    pub(super) fn trim(&mut self, factor: usize) -> bool {
-        let length = self.0.len();
+    /// the sequence number of the last of them.
+    pub(super) fn trim(&mut self, factor: usize) -> Option<u64> {
+        let mut last = None;
         while self.0.len() > CHANGES_MAX * factor
             || self.removed_files().count() > REMOVED_FILES_MAX * factor
         {
-            self.0.pop_front();
+            last = self.0.pop_front().map(|entry| entry.sequence);
         }
-        self.0.len() < length
+        last
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
+    /// The sequence numbers of the changes.
+    pub(super) fn sequences(&self) -> Vec<u64> {
+        self.0.iter().map(|entry| entry.sequence).collect()
+    }
+
+    /// Makes the changes up to a sequence number durable.
+    pub(super) fn commit_until(&mut self, last: u64) {
+        self.0.drain(..self.0.partition_point(|entry| entry.sequence <= last));
     }
 
     /// The files that may come back, with their last paths.
@@ -187,15 +192,10 @@ impl NameLog {
         }
     }
 
-    /// Undoes all changes but the `kept` oldest.
-    pub(super) fn undo(
-        self,
-        kept: usize,
-        root: &Path,
-        inodes: &mut Inodes,
-    ) -> io::Result<Vec<Loss>> {
+    /// Undoes all changes.
+    pub(super) fn undo(self, root: &Path, inodes: &mut Inodes) -> io::Result<Vec<Loss>> {
         let mut losses = Vec::new();
-        for entry in self.0.into_iter().skip(kept).rev() {
+        for entry in self.0.into_iter().rev() {
             losses.extend(entry.undo(root, inodes)?);
         }
         Ok(losses)

@@ -1,4 +1,4 @@
-//! Syncs between their beginning and their end.
+//! Syncs and transfers between their beginning and their end.
 
 use std::fs::File;
 use std::ops::Range;
@@ -9,6 +9,15 @@ use nix::errno::Errno;
 
 use crate::inodes::Serial;
 
+/// How much of the metadata of a file a sync covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SyncKind {
+    /// What is needed to read the data, as `fdatasync` does.
+    Data,
+    /// Also its times and its number of names, as `fsync` does.
+    Full,
+}
+
 /// A sync that has begun.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSync {
@@ -17,6 +26,7 @@ pub(crate) struct PendingSync {
     pub(super) last: u64,
     /// The part of the file that it covers.
     pub(super) range: Range<u64>,
+    pub(super) kind: SyncKind,
     pub(crate) duration: Duration,
 }
 
@@ -42,4 +52,15 @@ impl BackgroundSync {
     pub(super) fn is_abandoned(&self) -> bool {
         Arc::strong_count(&self.result) == 1
     }
+}
+
+/// Pages on their way to the drive.
+#[derive(Clone, Debug)]
+pub(super) struct Transfer {
+    pub(super) file: Serial,
+    /// The bytes of whole pages.
+    pub(super) range: Range<u64>,
+    /// The sequence number of its beginning. It carries the changes before that.
+    pub(super) sequence: u64,
+    pub(super) end: Duration,
 }

@@ -113,7 +113,8 @@ impl Fixture {
     }
 
     fn sync_range(&self, name: &str, range: Range<u64>) -> Result<(), Errno> {
-        let sync = self.with(name, |cache, file| cache.begin_sync(Some(file.serial), range));
+        let sync = self
+            .with(name, |cache, file| cache.begin_sync(Some(file.serial), range, SyncKind::Full));
         self.with(name, |cache, file| cache.end_sync(sync, Some(file)))
     }
 
@@ -131,6 +132,7 @@ impl Fixture {
     fn rename(&self, from: &str, to: &str) {
         let replaced = self.disk.cache().before_removal(Path::new(to));
         fs::rename(self.path(from), self.path(to)).unwrap();
+        self.with(to, |cache, file| cache.after_metadata_change(file.serial, SyncKind::Full));
         self.note(&[from, to], NameChange::Rename { from: from.into(), to: to.into(), replaced });
     }
 
@@ -162,7 +164,7 @@ fn states(config: DiskConfig, program: impl Fn(&Fixture)) -> Vec<String> {
 fn sync_covers_only_earlier_writes_and_the_report_names_the_others() {
     let fixture = Fixture::with_log(1, b"");
     fixture.write("log", 0, b"a");
-    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
     for second in 1..=3 {
         fixture.disk.cache().advance(Duration::from_secs(second));
         fixture.write("log", second, b"b");
@@ -252,7 +254,7 @@ fn full_disk_has_space_only_in_pages_that_are_used_or_reserved() {
     assert_eq!([space(3..5000), space(9000..9001)], [PAGE, 9000]);
     assert!(fixture.disk.has_failed(DiskFailure::Full));
 
-    fixture.with("log", |cache, file| cache.reserve(file.serial, 2 * PAGE));
+    fixture.with("log", |cache, file| cache.reserve(file.serial, 0..2 * PAGE));
     assert_eq!(space(3..9000), 2 * PAGE);
 }
 
@@ -267,21 +269,23 @@ fn file_that_is_changed_by_somebody_else_is_left_alone() {
     assert_eq!(fixture.read("log"), b"by the runner");
 }
 
+/// Regression: an overwrite of 16 MiB was durable at once.
 #[test]
-fn memory_is_bounded_by_early_write_back() {
-    let fixture = Fixture::with_log(1, b"");
-    for round in 0..20 {
-        fixture.write("log", 0, &vec![round; 1 << 20]);
+fn large_overwrites_are_lost_and_take_bounded_memory() {
+    let old = vec![1; 17 << 20];
+    let fixture = Fixture::with_log(1, &old);
+    for round in 2..12 {
+        fixture.write("log", 0, &vec![round; old.len()]);
         assert!(fixture.disk.cache().memory <= cache::MEMORY_MAX);
     }
 
     fixture.lose_power();
-    let content = fixture.read("log");
-    assert!(content == vec![content[0]; 1 << 20]);
+    assert!(fixture.read("log") == old);
+    assert!(fixture.disk.spared_files().is_empty());
 }
 
 #[test]
-fn rename_is_lost_only_under_the_strict_model_without_a_sync_of_the_directory() {
+fn sync_of_a_renamed_file_saves_its_name_except_under_the_strict_model() {
     for (is_strict, syncs, expected) in
         [(false, false, "new"), (true, true, "new"), (true, false, "old")]
     {
@@ -313,22 +317,16 @@ fn sync_of_a_directory_keeps_what_its_entries_build_on_and_nothing_else() {
 }
 
 #[test]
-fn durable_name_takes_earlier_truncations_and_the_cache_of_the_drive_along() {
-    for (creates, expected) in [(false, "old"), (true, "oa")] {
-        let fixture = Fixture::with_log(1, b"old");
-        fixture.create("state", "old");
-        fixture.resize("state", 0);
-        fixture.resize("log", 1);
-        fixture.write("log", 1, b"a");
-        fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
-        fixture.write("log", 2, b"b");
-        if creates {
-            fixture.create("other", "");
-        }
+fn journal_commits_five_seconds_after_its_oldest_entry() {
+    for (seconds, expected) in [(6, ""), (7, "a b")] {
+        let fixture = Fixture::new(DiskConfig::default());
+        fixture.disk.cache().advance(Duration::from_secs(2));
+        fixture.create("a", "a");
+        fixture.disk.cache().advance(Duration::from_secs(6));
+        fixture.create("b", "b");
 
-        fixture.lose_power();
-        assert_eq!(fixture.read("log"), expected.as_bytes());
-        assert_eq!(fixture.read("state").is_empty(), creates);
+        fixture.disk.cache().advance(Duration::from_secs(seconds));
+        assert_eq!(fixture.state(), expected);
     }
 }
 
@@ -351,7 +349,7 @@ fn syncs_that_overlap_a_failed_one_fail_too() {
     fixture.write("log", 0, b"data");
     fixture.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
 
-    let syncs = [(); 2].map(|()| fixture.disk.cache().begin_sync(None, WHOLE_FILE));
+    let syncs = [(); 2].map(|()| fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full));
     fixture.disk.cache().advance(Duration::from_millis(2));
     for sync in syncs {
         assert_eq!(

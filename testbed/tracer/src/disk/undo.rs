@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use super::change::{Cause, Change, Edit, PAGE, overlap, whole_pages};
+use super::change::{Cause, Change, Edit, PAGE, Progress, overlap, whole_pages};
 use super::loss::{Loss, LossKind, joined};
 
 /// Maximum number of pages of a file that failed syncs leave unwritten. Further ones are written.
@@ -36,11 +36,145 @@ pub(super) struct UndoLog {
     unwritten: BTreeMap<u64, UnwrittenPage>,
     /// The durable size, if a sync has failed and nothing was written back since.
     size_on_disk: Option<u64>,
+    /// The pages that have data but no block yet, with the sequence number of their first write.
+    without_block: BTreeMap<u64, u64>,
+    /// The sequence number up to which no change is left to send. It only shortens searches.
+    sent_until: u64,
 }
 
 impl UndoLog {
     pub(super) fn push(&mut self, change: Change) {
         self.changes.push_back(change);
+    }
+
+    /// Adds a change that a program makes now. Returns whether a size has entered the journal.
+    pub(super) fn record(&mut self, change: Change) -> bool {
+        let sequence = change.sequence;
+        let size = change.new_size();
+        match change.page() {
+            Some(page) if change.allocates => _ = self.without_block.insert(page, sequence),
+            Some(_) => {}
+            None => _ = self.without_block.split_off(&size.div_ceil(PAGE)),
+        }
+
+        // Only the lack of a block holds a size back. So that of an append within the last block
+        // is ahead of its data.
+        let is_delayed = change.page().is_some_and(|page| self.without_block.contains_key(&page));
+        let is_journaled = change.changes_size() && !is_delayed;
+        self.push(change);
+        if is_journaled {
+            self.journal_size(u64::MAX, sequence);
+        }
+        is_journaled
+    }
+
+    /// The pages that have data, but no block yet.
+    pub(super) fn pages_without_block(&self) -> impl Iterator<Item = u64> {
+        self.without_block.keys().copied()
+    }
+
+    /// The indexes of the changes up to a sequence number that may not be in the drive.
+    fn unsent(&self, last: u64) -> Range<usize> {
+        let after = |sequence| self.changes.partition_point(|change| change.sequence <= sequence);
+        after(self.sent_until.min(last))..after(last)
+    }
+
+    /// The changes up to a sequence number whose pages are dirty, with their indexes.
+    fn dirty(&self, last: u64) -> impl Iterator<Item = (usize, &Change)> {
+        // A truncation drops the pages that it cuts off.
+        let mut end = u64::MAX;
+        let changes = self.unsent(last).rev().map(|index| (index, &self.changes[index]));
+        changes.filter(move |(_, change)| {
+            end = end.min(change.new_size());
+            change.sent_at.is_none() && change.dirtied_page().is_some_and(|page| page * PAGE < end)
+        })
+    }
+
+    /// The size up to which the journal must follow the file, if the dirty pages of a range are to
+    /// be read after a power loss. `None` if they need no metadata.
+    pub(super) fn size_needed_by(&self, range: &Range<u64>, last: u64) -> Option<u64> {
+        self.dirty(last)
+            .filter(|(_, change)| change.allocates || change.is_size_delayed())
+            .filter_map(|(_, change)| change.page())
+            .filter(|page| range.contains(&(page * PAGE)))
+            .map(|page| (page + 1) * PAGE)
+            .max()
+    }
+
+    /// Enters the sizes into the journal that the file has had before a sequence number, up to a
+    /// limit at the end of a page. Returns the memory that this takes.
+    pub(super) fn journal_size(&mut self, limit: u64, sequence: u64) -> usize {
+        let mut memory = 0;
+        for index in self.unsent(sequence).rev() {
+            let change = &mut self.changes[index];
+            if change.size_journaled_at.is_some_and(|entry| entry <= sequence) {
+                break;
+            }
+            if !change.changes_size() || change.old_size >= limit {
+                continue;
+            }
+
+            // The limit may be in the hole that a write beyond the end has left.
+            if change.new_size() > limit {
+                let growth = change.take_growth_to(limit);
+                memory += growth.memory();
+                self.changes.insert(index, growth);
+            }
+            self.changes[index].size_journaled_at = Some(sequence);
+        }
+        memory
+    }
+
+    /// Notes that the pages of a range reach the drive at `sequence`, with their changes up to
+    /// `last`. Returns whether any has got a block.
+    pub(super) fn send(&mut self, range: &Range<u64>, last: u64, sequence: u64) -> bool {
+        let mut has_allocated = false;
+        let mut is_complete = true;
+        for index in Vec::from_iter(self.dirty(last).map(|(index, _)| index)) {
+            let change = &mut self.changes[index];
+            if change.dirtied_page().is_some_and(|page| range.contains(&(page * PAGE))) {
+                change.sent_at = Some(sequence);
+                has_allocated |= change.allocates;
+                note_written(&mut self.without_block, change);
+            } else {
+                is_complete = false;
+            }
+        }
+
+        if is_complete {
+            self.sent_until = self.sent_until.max(last);
+        }
+        has_allocated
+    }
+
+    /// Merges repeated writes of the same dirty bytes into the first, so that they survive or are
+    /// lost together. Returns the memory that this frees.
+    pub(super) fn merge_overwrites(&mut self) -> usize {
+        let mut freed = 0;
+        let mut last_writes = BTreeMap::<u64, Range<u64>>::new();
+        self.changes.retain(|change| {
+            let Some(write) = change.written().filter(|_| change.sent_at.is_none()) else {
+                last_writes.clear();
+                return true;
+            };
+
+            let page = write.start / PAGE;
+            let is_repeated = last_writes
+                .get(&page)
+                .is_some_and(|last| last.start <= write.start && write.end <= last.end);
+            if is_repeated {
+                freed += change.memory();
+            } else {
+                last_writes.insert(page, write.clone());
+            }
+            !is_repeated
+        });
+        freed
+    }
+
+    /// Whether a change of the log cannot be durable without the journal.
+    pub(super) fn needs_journal(&self) -> bool {
+        self.changes.iter().any(Change::needs_journal)
     }
 
     /// Takes all changes out, oldest first.
@@ -101,11 +235,13 @@ impl UndoLog {
         self.commit_while(|change| change.is_durable)
     }
 
-    fn commit_while(&mut self, is_covered: impl Fn(&Change) -> bool) -> usize {
+    /// Makes the oldest changes durable while they are covered. Returns the freed memory.
+    pub(super) fn commit_while(&mut self, is_covered: impl Fn(&Change) -> bool) -> usize {
         let mut freed = 0;
         while let Some(change) = self.changes.pop_front_if(|change| is_covered(change)) {
             freed += change.memory();
             self.size_on_disk = None;
+            note_written(&mut self.without_block, &change);
 
             // A page that is dirty again is written whole.
             let dirtied = match change.edit {
@@ -122,11 +258,14 @@ impl UndoLog {
     }
 
     /// Like [`commit`](Self::commit), but the pages of these changes never reach the disk.
-    pub(super) fn fail(&mut self, last: u64, file: &File) -> io::Result<usize> {
+    pub(super) fn fail(&mut self, last: u64, progress: Progress, file: &File) -> io::Result<usize> {
         // Sizes are metadata, which is still written. Stores are spared, since a program that
         // repeats them makes their page dirty again, and no comparison would show that.
         let is_written = |change: &&Change| {
-            change.is_journaled() || change.is_durable || change.cause == Cause::Stores
+            change.written().is_none()
+                || change.is_durable
+                || progress.covers(change)
+                || change.cause == Cause::Stores
         };
         let covered = self.changes.iter().take_while(|change| change.sequence <= last);
         let written = covered.filter(is_written).last();
@@ -145,6 +284,7 @@ impl UndoLog {
             }
 
             self.size_on_disk.get_or_insert(change.old_size);
+            note_written(&mut self.without_block, change);
             freed += change.memory();
             self.changes.pop_front();
         }
@@ -208,5 +348,14 @@ impl UndoLog {
         }
         file.set_len(size)?;
         Ok(losses)
+    }
+}
+
+/// Takes the page of a change out of [`UndoLog::without_block`], if that change has put it there.
+fn note_written(without_block: &mut BTreeMap<u64, u64>, change: &Change) {
+    if let Some(page) = change.page()
+        && without_block.get(&page) == Some(&change.sequence)
+    {
+        without_block.remove(&page);
     }
 }

@@ -20,6 +20,7 @@ pub(super) const COMMANDS: &[i32] = &[
 ];
 
 pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
+    call.tracee.note_closing(call.process().pid, Some(fd), call.cluster);
     call.set_descriptor(fd, None);
     Ok(Outcome::Pass)
 }
@@ -38,7 +39,15 @@ pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) ->
     Ok(Outcome::Return(0))
 }
 
-/// Also `dup2` and `dup3`: the result is the new descriptor.
+/// Also `dup3`.
+pub(super) fn dup2(call: &mut Call, old: Fd, new: Fd) -> Handled {
+    if old != new {
+        call.tracee.note_closing(call.process().pid, Some(new), call.cluster);
+    }
+    dup(call, old)
+}
+
+/// Any call whose result is a copy of a descriptor.
 pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
     // Without emulated files there is no table to update, which saves a stop.
     if call.process().descriptors.is_empty() {

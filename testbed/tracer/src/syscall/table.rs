@@ -98,7 +98,8 @@ pub(super) fn rule(call: Sysno) -> Rule {
         // Descriptors.
         close => emulate(descriptor::close),
         close_range => emulate(descriptor::close_range),
-        dup | dup2 | dup3 => emulate(descriptor::dup),
+        dup => emulate(descriptor::dup),
+        dup2 | dup3 => emulate(descriptor::dup2),
         fcntl => {
             emulate_if(descriptor::fcntl, [IsOneOf { argument: 1, values: descriptor::COMMANDS }])
         }
@@ -129,7 +130,8 @@ pub(super) fn rule(call: Sysno) -> Rule {
         truncate => emulate(file::truncate),
         ftruncate => emulate(file::ftruncate),
         fallocate => emulate(file::fallocate),
-        fsync | fdatasync => emulate(file::fsync),
+        fsync => emulate(file::fsync),
+        fdatasync => emulate(file::fdatasync),
         sync => emulate(file::sync),
         syncfs => emulate(file::syncfs),
         sync_file_range => emulate(file::sync_file_range),

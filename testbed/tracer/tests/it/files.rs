@@ -102,9 +102,10 @@ os.posix_fallocate(put('grown', 'new', os.O_APPEND), 0, 9000)
 ",
     );
 
+    // The syncs of `dsync` have committed the size of `renamed`, but not its data.
     assert_eq!(
         site.survivors(),
-        "all=new dsync=newer emptied=old grown=old overwritten=old renamed=new "
+        "all=new dsync=newer emptied=old grown=old overwritten=old renamed=new\0\0 "
     );
     assert_eq!(fs::read(site.dir.path().join("events")).unwrap(), b"new");
 }
@@ -241,13 +242,16 @@ assert os.stat('refused').st_dev != os.stat(os.memfd_create('memory')).st_dev
 
 #[test]
 #[ignore = "needs virtual time"]
-fn removal_makes_an_earlier_truncation_durable() {
+fn emptied_file_is_written_when_its_last_descriptor_goes() {
     let site = Site::new(DiskConfig::default());
-    for name in ["log", "marker"] {
-        fs::write(site.dir.path().join(name), "old").unwrap();
-    }
-
+    site.run("for name in 'exited', 'open', 'redirected': put(name, 'old')");
     site.disk.track();
-    site.run("os.truncate('log', 1); os.unlink('marker')");
-    assert_eq!(site.survivors(), "log=o ");
+    site.run(
+        "
+os.close(os.dup(put('open', 'new', os.O_TRUNC)))
+os.system('echo -n new > redirected; exec > exited; echo -n new')
+time.sleep(6)
+",
+    );
+    assert_eq!(site.survivors(), "exited=new redirected=new ");
 }

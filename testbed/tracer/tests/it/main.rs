@@ -5,6 +5,7 @@
 mod aio;
 mod calls;
 mod clocks;
+mod ext4;
 mod files;
 mod harness;
 mod isolation;

@@ -106,17 +106,15 @@ fn journal_puts_a_truncation_before_later_allocations_but_not_before_overwrites(
 }
 
 #[test]
-fn commit_of_the_journal_saves_sizes_but_no_overwritten_page() {
+fn names_sizes_and_blocks_survive_in_the_order_of_the_journal() {
     let program = |disk: &Fixture| {
-        disk.put("next", "a");
-        disk.write_pages("next", 0, "XY");
-        disk.resize("next", 3 * PAGE);
-        disk.write_pages("next", 3, "Z");
-        disk.rename("next", "state");
-        disk.resize("state", 5 * PAGE);
+        disk.put("a", "aa");
+        disk.put("c", "c");
+        disk.resize("a", PAGE);
+        disk.create("b", "b");
+        disk.write_pages("c", 1, "X");
     };
-    assert_eq!(states(leaving(Survival::Nothing), program), ["aY0"]);
-    assert_eq!(states(with_zeros(Survival::Nothing), program), ["a00"]);
+    assert_eq!(states(leaving(Survival::Subset), program), ["a b c", "a b cX", "a c", "aa c"]);
 }
 
 #[test]

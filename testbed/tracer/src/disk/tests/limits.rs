@@ -19,7 +19,7 @@ fn every_way_to_the_disk_frees_the_memory_of_a_change() {
         |fixture| fixture.disk.cache().advance(Duration::from_secs(30)),
         |fixture| fixture.with("log", |cache, file| cache.write_back(file.serial)),
         |fixture| {
-            fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
+            fixture.with("log", |cache, file| cache.send_to_drive(file.serial, &WHOLE_FILE));
             fixture.sync("").unwrap();
         },
         |fixture| {
@@ -38,13 +38,17 @@ fn every_way_to_the_disk_frees_the_memory_of_a_change() {
 }
 
 #[test]
-fn lack_of_memory_writes_back_only_the_oldest_file() {
-    let fixture = Fixture::new(DiskConfig::default());
+fn lack_of_memory_writes_back_only_the_oldest_file_and_names_it() {
+    let fixture = strict();
     for name in ["older", "newer"] {
-        File::create(fixture.path(name)).unwrap().set_len(10 << 20).unwrap();
+        File::create(fixture.path(name))
+            .unwrap()
+            .set_len(cache::MEMORY_MAX as u64 * 5 / 8)
+            .unwrap();
         fixture.resize(name, 0);
     }
     assert_eq!(fixture.lose_power(), ["the resizing of newer to 0 bytes"]);
+    assert_eq!(fixture.disk.spared_files(), [Path::new("older")]);
 }
 
 #[test]
@@ -97,11 +101,11 @@ fn only_a_slow_disk_reports_when_its_sync_ends() {
     let disk = Disk::new(DiskConfig::default());
     let second = Duration::from_secs(1);
     disk.cache().advance(second);
-    disk.cache().begin_sync(None, WHOLE_FILE);
+    disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
     assert_eq!(disk.delayed_until(), Duration::ZERO);
 
     disk.set_delay(second);
-    let duration = disk.cache().begin_sync(None, WHOLE_FILE).duration;
+    let duration = disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full).duration;
     assert!(duration > second);
     assert_eq!(disk.delayed_until(), second + duration);
 }
@@ -112,7 +116,7 @@ fn names_become_durable_by_age_by_a_sync_of_the_disk_and_by_a_release() {
         |disk| disk.cache().advance(Duration::from_secs(30)),
         |disk| disk.release(Path::new("")),
         |disk| {
-            let sync = disk.cache().begin_sync(None, WHOLE_FILE);
+            let sync = disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
             disk.cache().end_sync(sync, None).unwrap();
         },
     ];
@@ -171,7 +175,7 @@ fn removed_file_whose_only_link_is_outside_is_not_damaged() {
 fn full_disk_has_room_in_reserved_space_until_a_truncation_frees_it() {
     let fixture = Fixture::with_log(1, &pages("aa"));
     let space = || fixture.with("log", |cache, file| cache.space_for(file, 0..4 * PAGE));
-    fixture.with("log", |cache, file| cache.reserve(file.serial, 4 * PAGE));
+    fixture.with("log", |cache, file| cache.reserve(file.serial, 0..4 * PAGE));
     fixture.disk.arm(DiskFailure::Full, Duration::ZERO);
 
     for size in [2 * PAGE, 3 * PAGE] {
@@ -196,7 +200,7 @@ fn write_far_into_a_large_file_is_lost_like_any_other() {
 #[test]
 fn sync_does_not_cover_a_name_that_changes_meanwhile() {
     let fixture = strict();
-    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
     fixture.create("late", "x");
     fixture.disk.cache().end_sync(sync, None).unwrap();
     assert_eq!(fixture.state(), "");
@@ -249,9 +253,9 @@ fn durable_name_needs_the_directory_above_it() {
 fn direct_write_during_a_sync_needs_the_next_one() {
     for (syncs_again, expected) in [(false, ""), (true, "a")] {
         let fixture = Fixture::with_log(1, b"");
-        let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+        let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
         fixture.write("log", 0, b"a");
-        fixture.with("log", |cache, file| cache.send_to_drive(file.serial));
+        fixture.with("log", |cache, file| cache.send_to_drive(file.serial, &WHOLE_FILE));
         fixture.with("log", |cache, file| cache.end_sync(sync, Some(file))).unwrap();
         if syncs_again {
             fixture.sync("").unwrap();

@@ -15,7 +15,7 @@ fn sync_covers_only_earlier_stores_to_its_range() {
     let fixture = mapped("aaaa");
     fixture.store("table", 0, &pages("WXYZ"));
     let serial = fixture.serial(&fixture.path("table"));
-    let sync = fixture.disk.cache().begin_sync(Some(serial), PAGE..3 * PAGE);
+    let sync = fixture.disk.cache().begin_sync(Some(serial), PAGE..3 * PAGE, SyncKind::Full);
     fixture.store("table", PAGE, &pages("L"));
     fixture.with("table", |cache, file| cache.end_sync(sync, Some(file))).unwrap();
 
@@ -26,7 +26,7 @@ fn sync_covers_only_earlier_stores_to_its_range() {
 fn sync_of_the_disk_and_a_reboot_cover_all_stores() {
     let fixture = mapped("aa");
     fixture.store("table", 0, &pages("X"));
-    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+    let sync = fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
     fixture.disk.cache().end_sync(sync, None).unwrap();
     fixture.store("table", PAGE, &pages("Y"));
     assert_eq!(fixture.state(), "Xa");
@@ -90,7 +90,7 @@ fn sync_of_stores_can_be_torn() {
     assert!(!fixture.disk.has_failed(DiskFailure::TornWrite));
 
     fixture.store("table", 0, &pages("X"));
-    fixture.disk.cache().begin_sync(None, WHOLE_FILE);
+    fixture.disk.cache().begin_sync(None, WHOLE_FILE, SyncKind::Full);
     assert!(fixture.disk.has_failed(DiskFailure::TornWrite));
     assert_ne!(fixture.state(), "X");
 }

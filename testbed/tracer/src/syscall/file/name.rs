@@ -11,7 +11,7 @@ use super::target::{Target, file_time, resolve, with_disk};
 use super::{hermetic, outside, overlay};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile};
+use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile, SyncKind};
 use crate::files::{Place, origin_of_new, seen_path};
 use crate::inodes::{FileId, Origin, Times};
 use crate::sys;
@@ -109,6 +109,7 @@ fn note_links(call: &mut Call, target: &Target) {
         inode.is_unlinked = is_unlinked;
         inode.times.changed = time;
     });
+    target.on_disk(call, |cache, file| cache.after_metadata_change(file.serial, SyncKind::Full));
 }
 
 /// Notes that the caller has created a file.
@@ -117,6 +118,9 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     let path = seen_path(file);
     let times = Times::all(file_time(call));
     let info = call.cluster.files.add(FileId::of(&metadata), &path, origin_of_new(&path), times);
+    with_disk(call, info.machine, |cache| {
+        cache.after_metadata_change(info.inode.serial, SyncKind::Data)
+    });
 
     if metadata.nlink() == 0 {
         call.cluster.files.update(info, |inode| inode.is_unlinked = true);
@@ -264,6 +268,11 @@ pub(in crate::syscall) fn renameat2(
     }
 
     if let Some(victim) = &victim {
+        // Between two names of one file, a rename does nothing.
+        if victim.info.id == moved.info.id {
+            return Ok(Outcome::Return(0));
+        }
+        moved.on_disk(call, |cache, file| cache.after_replacement(file.serial));
         note_links(call, victim);
     }
     note_links(call, &moved);

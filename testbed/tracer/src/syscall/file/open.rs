@@ -46,6 +46,15 @@ impl Request {
         let mark = if self.has(libc::O_DSYNC) { SYNCS_WRITES.bits().cast_signed() } else { 0 };
         self.perform_with(call, (self.flags & !libc::O_SYNC) | mark)
     }
+
+    /// Tells the disk about `O_SYNC`, which has the same mark as `O_DSYNC`.
+    fn note_opened(self, call: &mut Call, fd: Fd) -> Handled {
+        if self.has(libc::O_SYNC) {
+            Target::of(call, fd)?
+                .on_disk(call, |cache, file| cache.journal.sync_writes_fully(file.serial));
+        }
+        Ok(Outcome::Return(fd.into()))
+    }
 }
 
 pub(in crate::syscall) fn creat(call: &mut Call, path: Ptr<u8>, mode: u32) -> Handled {
@@ -106,7 +115,7 @@ fn create(call: &mut Call, request: Request, path: &Path) -> Handled {
     if resolve(call, path, 0).is_some() {
         note_created(call, &call.copy(fd)?.into())?;
     }
-    Ok(Outcome::Return(fd.into()))
+    request.note_opened(call, fd)
 }
 
 fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
@@ -117,7 +126,7 @@ fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
     }
 
     if kind.is_file() && request.has(libc::O_TRUNC) {
-        Target::new(file, call)?.change(call, |cache, file| cache.before_resize(file, 0));
+        Target::new(file, call)?.truncate(call, 0);
     } else if kind.is_file() && metadata.len() > 0 && !request.has(libc::O_WRONLY) {
         outside::note_read(call, &file);
     }
@@ -127,7 +136,8 @@ fn open_existing(call: &mut Call, request: Request, file: File) -> Handled {
         || (metadata.uid(), metadata.gid()) != (geteuid().as_raw(), getegid().as_raw());
     let may_be_refused = request.flags & libc::O_ACCMODE != libc::O_RDONLY && is_foreign();
     if kind.is_file() && (request.has(libc::O_DSYNC) || may_be_refused) {
-        return Ok(Outcome::Return(request.perform(call)?.into()));
+        let fd = request.perform(call)?;
+        return request.note_opened(call, fd);
     }
     Ok(Outcome::Pass)
 }

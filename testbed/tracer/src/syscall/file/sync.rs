@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use nix::errno::Errno;
 use nix::libc;
 use rustix::fs::{OFlags, fcntl_getfl};
 
@@ -9,7 +10,7 @@ use super::outside::is_in_memory;
 use super::target::{Target, with_disk};
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
-use crate::disk::{PAGE, WHOLE_FILE};
+use crate::disk::{PAGE, SyncKind, WHOLE_FILE};
 use crate::inodes::Origin;
 use crate::mapping::Mapping;
 use crate::syscall::random;
@@ -23,12 +24,13 @@ pub(super) const SYNCS_WRITES: OFlags = OFlags::ASYNC;
 const STALL_INTERVAL: u64 = MILLISECOND;
 
 /// Waits for the sync of a part of a file, or else of the whole disk. Then returns the progress of
-/// the call. The range counts only when the sync begins.
+/// the call. The range and the kind count only when the sync begins.
 fn wait_for_sync(
     call: &mut Call,
     machine: Option<usize>,
     file: Option<&Target>,
     range: Range<u64>,
+    kind: SyncKind,
 ) -> Handled {
     let done = Outcome::Return(call.attempt.progress as i64);
     let wait = |call: &Call, nanos| Ok(Outcome::Block(Wait::delay(call.clock().now() + nanos)));
@@ -36,7 +38,8 @@ fn wait_for_sync(
     // The first run of the handler begins the sync, and a later one ends it.
     let Some(sync) = call.attempt.sync.clone() else {
         let serial = file.map(|file| file.info.inode.serial);
-        let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync(serial, range)) else {
+        let Some(sync) = with_disk(call, machine, |cache| cache.begin_sync(serial, range, kind))
+        else {
             return Ok(done);
         };
         let nanos = sync.duration.as_nanos() as u64;
@@ -54,8 +57,13 @@ fn wait_for_sync(
 }
 
 /// Syncs a part of a file. When the wait ends, the handler must begin with [`resume_sync`].
-pub(super) fn sync_file(call: &mut Call, target: Target, range: Range<u64>) -> Handled {
-    let handled = wait_for_sync(call, target.info.machine, Some(&target), range);
+pub(super) fn sync_file(
+    call: &mut Call,
+    target: Target,
+    range: Range<u64>,
+    kind: SyncKind,
+) -> Handled {
+    let handled = wait_for_sync(call, target.info.machine, Some(&target), range, kind);
     call.attempt.file = Some(target.file.into());
     handled
 }
@@ -63,7 +71,10 @@ pub(super) fn sync_file(call: &mut Call, target: Target, range: Range<u64>) -> H
 /// Continues a sync, if one has begun. Another thread may have closed its descriptor meanwhile.
 pub(super) fn resume_sync(call: &mut Call) -> Option<Handled> {
     let file = call.attempt.file.take()?;
-    Some(Target::new(file, call).and_then(|target| sync_file(call, target, WHOLE_FILE)))
+    Some(
+        Target::new(file, call)
+            .and_then(|target| sync_file(call, target, WHOLE_FILE, SyncKind::Full)),
+    )
 }
 
 /// Whether a file was opened with `O_PATH`. Every kind of sync then fails.
@@ -71,8 +82,15 @@ fn is_only_a_path(target: &Target) -> bool {
     fcntl_getfl(&target.file).is_ok_and(|flags| flags.contains(OFlags::PATH))
 }
 
-/// Also `fdatasync`, which differs only in the times of the file.
 pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
+    sync_descriptor(call, fd, SyncKind::Full)
+}
+
+pub(in crate::syscall) fn fdatasync(call: &mut Call, fd: Fd) -> Handled {
+    sync_descriptor(call, fd, SyncKind::Data)
+}
+
+fn sync_descriptor(call: &mut Call, fd: Fd, kind: SyncKind) -> Handled {
     if let Some(handled) = resume_sync(call) {
         return handled;
     }
@@ -82,11 +100,11 @@ pub(in crate::syscall) fn fsync(call: &mut Call, fd: Fd) -> Handled {
     if !can_be_synced || is_only_a_path(&target) {
         return Ok(Outcome::Pass); // It fails.
     }
-    sync_file(call, target, WHOLE_FILE)
+    sync_file(call, target, WHOLE_FILE, kind)
 }
 
 pub(in crate::syscall) fn sync(call: &mut Call) -> Handled {
-    wait_for_sync(call, Some(call.tracee.machine), None, WHOLE_FILE)
+    wait_for_sync(call, Some(call.tracee.machine), None, WHOLE_FILE, SyncKind::Full)
 }
 
 /// To a program, all files are on one file system, except those in memory and of the kernel.
@@ -102,28 +120,42 @@ pub(in crate::syscall) fn syncfs(call: &mut Call, fd: Fd) -> Handled {
     if is_stored { sync(call) } else { Ok(Outcome::Return(0)) }
 }
 
-/// By itself it makes nothing durable: it writes no metadata, and does not flush the drive.
+/// By itself it makes nothing durable: it neither commits the journal nor flushes the drive.
 pub(in crate::syscall) fn sync_file_range(
     call: &mut Call,
     fd: Fd,
-    _offset: i64,
-    _length: i64,
+    offset: i64,
+    length: i64,
     flags: u32,
 ) -> Handled {
     let target = Target::of(call, fd)?;
     if is_only_a_path(&target) {
         return Ok(Outcome::Pass);
     }
-    if flags & (libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER) == 0 {
-        return Ok(Outcome::Return(0));
+
+    let waits = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    let has_unknown_flags = flags & !(waits | libc::SYNC_FILE_RANGE_WRITE) != 0;
+    if has_unknown_flags || offset < 0 || length < 0 || offset.checked_add(length).is_none() {
+        return Err(Errno::EINVAL.into());
     }
+    let range = offset as u64..if length == 0 { WHOLE_FILE.end } else { (offset + length) as u64 };
 
     let sync = target.on_disk(call, |cache, file| {
-        let sync = cache.begin_sync(Some(file.serial), WHOLE_FILE);
-        cache.send_to_drive(file.serial);
+        // A wait takes as long as a sync.
+        let sync = (flags & waits != 0)
+            .then(|| cache.begin_sync(Some(file.serial), range.clone(), SyncKind::Data));
+        if flags & libc::SYNC_FILE_RANGE_WAIT_BEFORE != 0 {
+            cache.wait_for_transfers(file.serial, &range);
+        }
+        if flags & libc::SYNC_FILE_RANGE_WRITE != 0 {
+            cache.start_transfer(file.serial, &range);
+        }
+        if flags & libc::SYNC_FILE_RANGE_WAIT_AFTER != 0 {
+            cache.wait_for_transfers(file.serial, &range);
+        }
         sync
     });
-    let Some(sync) = sync else { return Ok(Outcome::Return(0)) };
+    let Some(sync) = sync.flatten() else { return Ok(Outcome::Return(0)) };
 
     let end = call.clock().now() + sync.duration.as_nanos() as u64;
     Ok(Outcome::ReturnAfter(0, Wait::delay(end)))
@@ -180,12 +212,12 @@ pub(in crate::syscall) fn msync(
     // A call can wait for only one sync, so the others end at once.
     for (other, range) in parts {
         let ended = other.on_disk(call, |cache, file| {
-            let sync = cache.begin_sync(Some(file.serial), range);
+            let sync = cache.begin_sync(Some(file.serial), range, SyncKind::Data);
             if cache.is_stalled() { Ok(()) } else { cache.end_sync(sync, Some(file)) }
         });
         ended.transpose()?;
     }
-    sync_file(call, target, range)
+    sync_file(call, target, range, SyncKind::Data)
 }
 
 /// The parts of files that the caller has mapped at some addresses. Those that it can write get a

@@ -127,6 +127,14 @@ impl Target {
         }
     }
 
+    /// Announces a truncation.
+    pub(super) fn truncate(&self, call: &mut Call, size: u64) {
+        self.change(call, |cache, file| cache.before_resize(file, size));
+        if size == 0 {
+            call.tracee.note_emptied(self.info);
+        }
+    }
+
     /// Announces that the caller can change the content through a mapping.
     pub(super) fn map(&self, call: &Call) {
         if self.info.machine.is_none() && self.metadata.is_file() {

@@ -12,7 +12,7 @@ use super::sync::{SYNCS_WRITES, resume_sync, sync_file};
 use super::target::Target;
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome, TRANSFER_MAX};
-use crate::disk::PAGE;
+use crate::disk::{PAGE, SyncKind};
 
 /// Bytes at the start of a write that the log of calls covers. Larger writes mostly fill a file
 /// with zeros.
@@ -117,7 +117,8 @@ fn write_at(
 
     call.attempt.progress = (written.end - written.start) as usize;
     if write.syncs {
-        sync_file(call, target, written)
+        let kind = write.sync_kind(call, &target);
+        sync_file(call, target, written, kind)
     } else {
         Ok(Outcome::Return(call.attempt.progress as i64))
     }
@@ -127,6 +128,8 @@ fn write_at(
 pub(super) struct Write {
     pub(super) range: Range<u64>,
     pub(super) syncs: bool,
+    /// Whether it has the flag `RWF_SYNC`.
+    syncs_fully: bool,
     pub(super) is_direct: bool,
 }
 
@@ -147,15 +150,24 @@ impl Write {
         Self {
             range: start..start.saturating_add(IoVec::total(buffers) as u64),
             syncs: flags.contains(SYNCS_WRITES) || extra & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0,
+            syncs_fully: extra & libc::RWF_SYNC != 0,
             is_direct: flags.contains(OFlags::DIRECT),
         }
+    }
+
+    /// The kind of its sync, if it has one.
+    pub(super) fn sync_kind(&self, call: &Call, target: &Target) -> SyncKind {
+        let of_file = target.on_disk(call, |cache, file| cache.journal.sync_of_writes(file.serial));
+        of_file.filter(|_| !self.syncs_fully).unwrap_or(SyncKind::Full)
     }
 
     /// Tells the disk that the part before `end` is about to be written.
     fn announce(&self, call: &mut Call, target: &Target, end: u64) {
         target.change(call, |cache, file| cache.before_write(file, self.range.start..end));
         if self.is_direct && !self.syncs {
-            target.on_disk(call, |cache, file| cache.send_to_drive(file.serial));
+            target.on_disk(call, |cache, file| {
+                cache.send_to_drive(file.serial, &(self.range.start..end))
+            });
         }
     }
 
@@ -231,7 +243,7 @@ pub(in crate::syscall) fn truncate(call: &mut Call, path: Ptr<u8>, length: i64) 
     match Target::at(call, &path, 0) {
         Some(target) if target.metadata.is_file() => {
             hermetic::check_writable(call, &target.file, &path)?;
-            target.change(call, |cache, file| cache.before_resize(file, length));
+            target.truncate(call, length);
         }
         // The kernel might find the file, and the disk could not undo the change.
         None if call.cluster.is_hermetic => return Err(Errno::ENOENT.into()),
@@ -244,7 +256,7 @@ pub(in crate::syscall) fn ftruncate(call: &mut Call, fd: Fd, length: i64) -> Han
     let length = unsigned(length)?;
     let target = Target::of(call, fd)?;
     if target.flags_for_writing().is_some() {
-        target.change(call, |cache, file| cache.before_resize(file, length));
+        target.truncate(call, length);
     }
     Ok(Outcome::Pass)
 }
@@ -268,7 +280,7 @@ pub(in crate::syscall) fn fallocate(
         if target.space_for(call, &(start..end)) < end {
             return Err(Errno::ENOSPC.into());
         }
-        target.on_disk(call, |cache, file| cache.reserve(file.serial, end));
+        target.on_disk(call, |cache, file| cache.reserve(file.serial, start..end));
     }
 
     let keeps_size = mode & libc::FALLOC_FL_KEEP_SIZE != 0;
@@ -276,7 +288,7 @@ pub(in crate::syscall) fn fallocate(
     target.change(call, |cache, file| match operation {
         0 => cache.before_resize(file, size),
         libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {
-            cache.before_write(file, start..end.min(size));
+            cache.before_hole(file, start..end.min(size));
         }
         _ => cache.write_back(file.serial), // The rest of the file moves.
     });

@@ -13,7 +13,7 @@ use rustix::fs::{OFlags, fcntl_getfl};
 
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, TRANSFER_MAX, unsupported};
-use crate::disk::WHOLE_FILE;
+use crate::disk::{SyncKind, WHOLE_FILE};
 use crate::hook::Effect;
 use crate::syscall::file::target::Target;
 use crate::syscall::file::write::{Write, with_aligned};
@@ -92,7 +92,8 @@ impl Iocb {
                 if !target.metadata.is_file() && !target.metadata.is_dir() {
                     return Err(Errno::EINVAL.into());
                 }
-                Ok(begin_sync(call, &target, WHOLE_FILE, 0, None))
+                let kind = if self.command == FSYNC { SyncKind::Full } else { SyncKind::Data };
+                Ok(begin_sync(call, &target, WHOLE_FILE, kind, 0, None))
             }
             POLL if has_no_transfer => {
                 let events = u16::try_from(self.buffer).map_err(|_| Errno::EINVAL)?;
@@ -179,7 +180,7 @@ impl Iocb {
 
         // Without `O_DIRECT`, Linux makes the whole write within `io_submit`.
         let submitter = (!write.is_direct).then_some(call.number);
-        Ok(begin_sync(call, target, range, written, submitter))
+        Ok(begin_sync(call, target, range, write.sync_kind(call, target), written, submitter))
     }
 }
 
@@ -188,11 +189,12 @@ fn begin_sync(
     call: &Call,
     target: &Target,
     range: Range<u64>,
+    kind: SyncKind,
     written: i64,
     submitter: Option<Number>,
 ) -> State {
     let begun = target.on_disk(call, |cache, file| {
-        let sync = cache.begin_sync(Some(file.serial), range);
+        let sync = cache.begin_sync(Some(file.serial), range, kind);
         let deadline = call.clock().now() + sync.duration.as_nanos() as u64;
         State::Syncing { result: cache.end_in_background(sync, file), deadline, written, submitter }
     });
