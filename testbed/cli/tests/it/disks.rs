@@ -64,7 +64,7 @@ fn power_loss_that_cannot_reach_the_data_is_inconclusive() {
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn missing_sync_of_a_directory_matters_only_under_the_strict_model() {
+fn sync_of_a_new_file_saves_its_name_except_under_the_strict_model() {
     let site = site();
     let fault = "power_loss = 'all'";
     run(&site, "journaled", fault, "no-directory-sync").assert(0, &[]);
@@ -137,12 +137,11 @@ fn header_can_survive_without_its_data() {
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn append_leaves_zeros_only_under_a_stricter_model() {
-    let settings = "crash_state = 'sizes'\ndisk_model = 'writeback'";
-    assert_is_found(settings, BEFORE_SYNC, "trusts-size", "a record is damaged");
-
-    let fault = format!("power_loss = 'all'\n{BEFORE_SYNC}");
-    run_table("crash_state = 'sizes'", &fault, "trusts-size").assert(0, &[]);
+fn small_append_can_leave_zeros() {
+    for model in ["journaled", "writeback"] {
+        let settings = format!("crash_state = 'sizes'\ndisk_model = '{model}'");
+        assert_is_found(&settings, BEFORE_SYNC, "trusts-size", "a record is damaged");
+    }
 }
 
 /// Regression: these passed, since they also write a diary.

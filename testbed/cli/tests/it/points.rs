@@ -15,7 +15,7 @@ client.run = 'python3 sqlite.py {shared}/db none'
 run = 'exec python3 steps.py {dir}/data {ip}'
 ";
 
-/// A fault, its point, and the files afterwards.
+/// A fault, its point, and the files afterwards. A power loss keeps their names and sizes.
 const CASES: [(&str, &str, &str); 9] = [
     ("kill", "before = 'write', nth = 2", "['old=a']"),
     ("kill", "after = 'write', nth = 2", "['old=ab']"),
@@ -24,7 +24,7 @@ const CASES: [(&str, &str, &str); 9] = [
     ("kill", "after = 'log', matching = 'half done'", "['old=abc']"),
     ("kill", "after = 'send', matching = 'marker'", "['old=abcd']"),
     ("kill", "before = 'rename'", "['old=abcd']"),
-    ("power_loss", "after = 'rename'", "['new=ab']"),
+    ("power_loss", "after = 'rename'", r"['new=ab\x00\x00']"),
     ("kill", "after = 'unlink'", "[]"),
 ];
 
@@ -36,7 +36,8 @@ fn hits_each_point(workload: &str, flags: &str, label: &str) {
 
     let run = |fault: &str, point: &str| {
         let scenario = format!(
-            "name = 'x'\ncluster.nodes = 1\n[workload]\nkind = '{workload}'\nduration = '3s'\n\
+            "name = 'x'\ncrash_state = 'sizes'\ncluster.nodes = 1\n\
+             [workload]\nkind = '{workload}'\nduration = '3s'\n\
              clients = 1\nmin_ok = 1\n[[fault]]\npoint = {{ {point} }}\n{fault} = 'caller'\n\
              for = '10ms'"
         );

@@ -25,8 +25,13 @@ def replace(name, text, in_place):
         os.fsync(os.open(".", os.O_RDONLY))
 
 
+def record(element):
+    # Appends of whole pages leave no zeros on the default disk.
+    return str(element).ljust(4095 if FLAW == "trusts-size" else 0) + "\n"
+
+
 def rewrite_log(in_place):
-    replace("log", "".join(f"{element}\n" for element in elements), in_place)
+    replace("log", "".join(map(record, elements)), in_place)
 
 
 if not os.path.exists("identity"):
@@ -47,7 +52,7 @@ for line in sys.stdin:
         if len(elements) % 200 == 0:
             rewrite_log(in_place=FLAW == "compaction")
         else:
-            write("log", "a", f"{request['element']}\n")
+            write("log", "a", record(request["element"]))
     elif request["type"] == "read":
         reply["value"] = elements
     print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}), flush=True)

@@ -8,6 +8,7 @@ if FLAW != "wrong-directory":
     os.chdir(DATA)
 elif not os.listdir(DATA):  # At the first start, drop the log of an earlier run.
     os.mkdir(f"{DATA}/started")
+    os.fsync(os.open(DATA, os.O_RDONLY))
     open("log", "w").close()
 
 
