@@ -23,7 +23,7 @@ pub enum CrashState {
     Torn,
     /// A subset that the seed draws.
     Subset,
-    /// Only the sizes of files, so that appended data reads as zeros if the model allows that.
+    /// Only names and sizes, so that appended data reads as zeros if the model allows that.
     Sizes,
 }
 

@@ -109,10 +109,10 @@ pub struct Disk {
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
 pub enum DiskModel {
-    /// Unsynced pages survive in any order, but appends have no gaps, as on ext4 by default.
+    /// Unsynced pages survive in any order, and names and sizes in theirs, as on ext4 by default.
     #[default]
     Journaled,
-    /// An append can also leave zeros, as on ext4 with `data=writeback`.
+    /// Every append can leave zeros, as on ext4 with `data=writeback`.
     Writeback,
     /// Names also need a sync of their directory, which is all that `fsync(2)` promises.
     Strict,
