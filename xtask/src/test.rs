@@ -352,6 +352,12 @@ impl Run<'_> {
         if build == Build::Simulated {
             command = with_low_priority(&command);
         }
+
+        // Many of these sleep. In the long size, the simulated build takes the cores meanwhile.
+        if self.size == Size::Short && Part::of(&program.package) == Part::Servers {
+            let threads = 2 * std::thread::available_parallelism()?.get();
+            command.arg(format!("--test-threads={threads}"));
+        }
         timed(title, || libtest::run(command, &names))
     }
 

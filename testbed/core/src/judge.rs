@@ -187,13 +187,10 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether the scenario, the system or one of its services lists a symptom as known.
+    /// Whether a symptom is listed as known, and not sought nevertheless.
     #[must_use]
     pub fn is_known(self, symptom: &Symptom) -> bool {
-        let files = self.scenario.topology().scopes();
-        let of_systems = files.iter().flat_map(|scope| &scope.variant.known_failures);
-        let mut all = of_systems.chain(&self.scenario.known_failures);
-        self.sought != Some(Sought::AnyViolation) && all.any(|known| symptom.is_named_by(known))
+        self.sought != Some(Sought::AnyViolation) && symptom.is_known(self.scenario)
     }
 
     fn violation(self, check: Check) -> Outcome {

@@ -34,6 +34,7 @@ use async_trait::async_trait;
 use checker::NodeEvent;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
+use testbed::cluster::patience::backoff;
 use testbed::cluster::{
     Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint, Roles,
     RunningCommand, Unsupported,
@@ -43,7 +44,7 @@ use testbed::run::result::Failure;
 use testbed::spec::scenario::{DiskFault, Fault, Parameters, Target};
 use testbed::spec::system::Serves;
 use testbed::workload::Client;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use self::claims::Answers;
 use self::command::Leftovers;
@@ -178,6 +179,7 @@ impl ServerCluster {
 
     /// Waits until a process exits without a fault, or a client or an observer does not work.
     async fn broken(&self) -> Failure {
+        let end_of_workload = Instant::now() + self.layout.scenario().workload.duration;
         loop {
             if let Some(failure) = self.check_hosts().await {
                 return failure;
@@ -187,7 +189,9 @@ impl ServerCluster {
             if let Some(what) = self.alarm.reason() {
                 return Failure::Broken { what };
             }
-            sleep(POLL_INTERVAL).await;
+
+            // These looks would be most of the cost of a long wait for an idle system.
+            sleep(backoff(POLL_INTERVAL, end_of_workload.elapsed() / 4)).await;
         }
     }
 

@@ -135,7 +135,8 @@ impl Workspace {
 
         let starts_servers = self
             .names(|package| has_new_set_up && package.dev_dependencies.contains(STARTS_SERVERS));
-        let only_set_up = &starts_servers - &affected;
+        let mut only_set_up = &starts_servers - &affected;
+        only_set_up.retain(|package| package.starts_with("kv"));
         affected.extend(starts_servers);
 
         let unaffected = self.names(|package| !affected.contains(&package.name));

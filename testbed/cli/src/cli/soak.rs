@@ -50,6 +50,9 @@ pub(super) struct SoakFlags {
     /// Stop after the first failure, once it is shrunk
     #[arg(long)]
     fail_fast: bool,
+    /// Keep each failure as it is
+    #[arg(long)]
+    no_shrink: bool,
     /// Draw only these faults, such as partition,pause [default: all that the system tolerates]
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     faults: Option<Vec<String>>,

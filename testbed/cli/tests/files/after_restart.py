@@ -3,7 +3,7 @@
 Its arguments are the shared directory, its node, and the change: `NODE-TYPE` refuses a type of
 request, `NODE-streams` silences the open streams, and `failover` moves all writes from n1 to n2.
 """
-import fcntl, json, os, sys
+import _socket, fcntl, json, os, sys
 
 shared, node, change = sys.argv[1:]
 os.chdir(shared)
@@ -36,6 +36,7 @@ def serve(request, log):
 
 
 for request in map(json.loads, sys.stdin):
+    _socket.socket(type=_socket.SOCK_DGRAM).sendto(b"!", ("n1", 9))  # A client must send something.
     open("starts", "a").close()
     with open("log", "a+") as log:
         fcntl.flock(log, fcntl.LOCK_EX)

@@ -1,5 +1,8 @@
-"""A client whose system is one SQLite file. Its second argument plants a bug."""
-import json, sqlite3, sys
+"""A client whose system is one SQLite file. Its second argument plants a bug.
+
+A run with faults doubts a client that sends nothing, so a third one names an address to greet.
+"""
+import _socket, json, sqlite3, sys
 
 bug = sys.argv[2]
 db = sqlite3.connect(sys.argv[1], isolation_level=None, timeout=30)
@@ -40,6 +43,8 @@ def perform(kind, key):
 
 for line in sys.stdin:
     request = json.loads(line)
+    for address in sys.argv[3:]:
+        _socket.socket(type=_socket.SOCK_DGRAM).sendto(b"!", (address, 9))
     db.execute("begin immediate")
     reply = {"type": request["type"] + "_ok", **perform(request["type"], request.get("key"))}
     db.execute("commit")

@@ -92,7 +92,9 @@ fn node_that_never_serves_again_is_found_and_named() {
 fn lost_appends_break_the_promise_no_lost_write() {
     let trial = Trial {
         flaw: "loses",
-        system: format!("promises = ['no_lost_write', 'read-uncommitted']\n{SYSTEM}"),
+        system: format!(
+            "promises = ['no_lost_write', 'read-uncommitted']\nrecovery_timeout = '5s'\n{SYSTEM}"
+        ),
         verdict: Verdict::ViolatesAtBadNode("no_lost_write"),
         ..correct("txn-list-append")
     };

@@ -70,7 +70,7 @@ scratch = ['{dir}/ticks', '{shared}']
 run = 'true'
 heal = 'true'
 [client]
-run = 'python3 sqlite.py {shared}/db none'
+run = 'python3 sqlite.py {shared}/db none {ip}'
 ";
 
 /// The clients are paused, and then killed.

@@ -13,7 +13,7 @@ const OBSERVER: &str = "
 nodes = 1
 services.db = { run = 'exec python3 connections.py serve', ready = { tcp = '{ip}:7000' } }
 process = [{ run = 'exec python3 connections.py ask' }]
-client.run = 'python3 sqlite.py {shared}/db none'
+client.run = 'python3 sqlite.py {shared}/db none {ip}'
 ";
 
 const JOBS: &str = "

@@ -97,7 +97,8 @@ fn servers_and_services_must_start_after_a_crash_in_their_first_start() {
             let run = format!("run = 'cd {{dir}}; {create}; grep -q b id && exec sleep 999'");
             let ready = "ready = 'grep -q b {dir}/id'";
             let system = format!(
-                "promises = ['linearizable']\nclient.run = 'python3 sqlite.py {{shared}}/db none'\n\
+                "promises = ['linearizable']\n\
+                 client.run = 'python3 sqlite.py {{shared}}/db none {{ip}}'\n\
                  probe.{ready}\n[[process]]\n{run}\n[services.db]\n{run}\n{ready}"
             );
             site.write("mine.toml", &system);

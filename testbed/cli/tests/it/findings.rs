@@ -60,7 +60,7 @@ fn fixed() -> String {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn moved_finding_fails_until_its_bug_is_fixed() {
     let site = checkout_with_finding();
     site.line("run tests --trust").explains(2, &[]);

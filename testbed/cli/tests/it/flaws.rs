@@ -189,7 +189,7 @@ impl Row {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn each_flaw_gets_its_verdict_both_ways() {
     let flaws = TABLE.chunk_by(|row, next| row.flaw == next.flaw);
     let trials = flaws
@@ -199,7 +199,7 @@ fn each_flaw_gets_its_verdict_both_ways() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn correct_store_passes_each_workload_both_ways() {
     let without_faults = CORRECT.iter().filter(|row| matches!(row.setting, Setting::NoFault));
     let trials = without_faults.flat_map(|row| row.trials("n2"));

@@ -66,7 +66,7 @@ fn score(site: &Site, program: &str, arguments: &str) -> Ended {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn honest_stores_survive_a_power_loss() {
     let site = site();
     for place in ["SyncedFile", "SyncedMapping", "Sqlite"] {
@@ -144,7 +144,7 @@ fn stores_without_syncs_or_replicas_have_no_points() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn a_scored_node_cannot_write_to_its_project_and_its_replay_cannot_either() {
     let site = site();
     site.write("careless.py", "open('log', 'w')");

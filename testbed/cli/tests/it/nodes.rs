@@ -93,7 +93,7 @@ fn correct_nodes_pass_in_real_time() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn wrong_nodes_fail_with_an_explanation_and_a_page() {
     let site = site();
     for (workload, bug, flags, parts) in BUGS {
@@ -110,7 +110,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn stricter_checks_count_only_with_strict() {
     let site = site();
     let gaps = [

@@ -40,7 +40,10 @@ fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
     );
     let site = site(&system, "");
     // On a busy machine, Python takes seconds to start.
-    site.write("short.toml", &format!("{}ops_per_second = 10.0", SHORT.replace("2s", "8s")));
+    site.write(
+        "short.toml",
+        &(SHORT.replace("2s", "8s") + "ops_per_second = 10.0\nrecovery_timeout = '8s'"),
+    );
     site.write("sqlite.py", include_str!("../files/sqlite.py"));
 
     for workload in ["register", "set", "txn-list-append", "txn-rw-register"] {

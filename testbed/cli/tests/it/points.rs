@@ -10,7 +10,8 @@ use crate::sut;
 const SERVER: &str = "
 promises = ['linearizable']
 probe.ready = 'true'
-client.run = 'python3 sqlite.py {shared}/db none'
+disk.scratch = ['{shared}']
+client.run = 'python3 sqlite.py {shared}/db none {ip}'
 [[process]]
 run = 'exec python3 steps.py {dir}/data {ip}'
 ";

@@ -59,7 +59,7 @@ fn replace(site: &Site, file: &str, find: &str, by: &str) {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn a_failure_comes_with_a_small_run_that_repeats() {
     let site = solved();
     replace(&site, "stage2.py", "self.file.flush()", "pass");
@@ -102,7 +102,7 @@ fn a_store_without_replicas_passes_only_without_faults() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn shortcuts_have_no_points() {
     let site = solved();
     let score = "project score 3 --part break";

@@ -94,7 +94,7 @@ fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn soaks_of_two_systems_merge_and_their_findings_replay() {
     let site = site(TICKS);
     fs::copy(site.path("mine.toml"), site.path("yours.toml")).unwrap();

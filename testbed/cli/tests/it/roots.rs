@@ -239,7 +239,12 @@ fn too_many_files_of_others_are_no_failure_of_the_program() {
     for change in ["tee a/z/file", "rm a/z/file", "mkdir a/z/new", "mv a/z/file ."] {
         site.line(&format!("run --seed 1 -- {change}")).assert(code, &[]);
     }
-    site.line("run no-faults --backend local -- tee a/z/file").assert(code_of_local, &[]);
+
+    // In a user namespace, the files of all others seem to belong to `nobody`.
+    let user =
+        if geteuid().is_root() { "setpriv --reuid 1234 --regid 1234 --clear-groups" } else { "" };
+    let run = "bin/splitbrain run no-faults --backend local --out local -- tee a/z/file";
+    site.privileged_shell(&format!("{user} {run}")).assert(code_of_local, &[]);
 }
 
 /// Regression: each of these commands failed, although it is correct.

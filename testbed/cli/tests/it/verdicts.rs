@@ -55,7 +55,10 @@ impl Case {
         for row in &self.rows {
             install(&site, &row.flaw);
             for command in COMMANDS {
-                let line = format!("{command} --json {}", self.arguments);
+                // Only the first finding is used.
+                let is_spare = command.starts_with("soak") && finding.exists();
+                let flags = if is_spare { "--json --no-shrink" } else { "--json" };
+                let line = format!("{command} {flags} {}", self.arguments);
                 differences.extend(row.difference(&site, &line));
             }
 
@@ -143,7 +146,7 @@ fn replay_of_a_run_in_real_time_is_no_pass() {
 
 /// Regression: a soak passed in all these cases.
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn soak_weighs_its_seeds_as_run_does() {
     let site = Site::new();
     let both = |last: u64, rest: &str| {

@@ -41,7 +41,10 @@ listener.bind(("", 8000))
 listener.listen()
 while True:
     peer = _socket.socket(fileno=listener._accept()[0])
-    if request := peer.recv(4096).split():
-        status, body = answer(*request[:2])
+    request = b""
+    while not request.endswith(b"\r\n\r\n") and (part := peer.recv(4096)):
+        request += part
+    if part:
+        status, body = answer(*request.split()[:2])
         peer.send(f"HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}".encode())
     peer.close()

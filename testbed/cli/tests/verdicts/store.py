@@ -48,11 +48,12 @@ def serve_stdin():
 
 def serve_http():
     import socket
+    from itertools import takewhile
 
     listener = socket.create_server(("", 8000))
     while True:
         with listener.accept()[0] as connection:
-            request = connection.recv(4096).split()
+            request = b"".join(takewhile(bytes.strip, connection.makefile("rb"))).split()
             if request[:1] == [b"PUT"]:
                 add(int(request[1][1:]))
             reply = f"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{sorted(elements)}"

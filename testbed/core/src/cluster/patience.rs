@@ -29,7 +29,8 @@ pub struct Patience {
     pub limit: Duration,
     /// What each wait gets, even if the earlier ones have used up the limit.
     least: Duration,
-    began: OnceLock<Instant>,
+    /// The end of the limit, from the first wait on.
+    end: OnceLock<Instant>,
     /// The length of the longest wait.
     longest: Mutex<Duration>,
 }
@@ -46,14 +47,19 @@ impl Patience {
         let least = workload.usual_recovery();
         let default = if is_real_time { REAL_TIMEOUT } else { RECOVERY_TIMEOUT };
         let limit = workload.recovery_timeout.unwrap_or(default.max(least));
-        Self { limit, least, began: OnceLock::new(), longest: Mutex::default() }
+        Self { limit, least, end: OnceLock::new(), longest: Mutex::default() }
     }
 
     /// Begins a wait.
     pub fn wait(&self) -> Wait<'_> {
         let now = Instant::now();
-        let end = *self.began.get_or_init(|| now) + self.limit;
+        let end = *self.end.get_or_init(|| now + self.limit);
         Wait { patience: self, began: now, give_up_at: end.max(now + self.least) }
+    }
+
+    /// Notes that the limit was used up before the first wait.
+    pub(crate) fn exhaust(&self) {
+        self.end.get_or_init(Instant::now);
     }
 
     /// The time that the longest wait has lasted, up to its last attempt.

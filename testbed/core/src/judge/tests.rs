@@ -304,3 +304,10 @@ fn soak_ends_as_its_worst_run() {
     soak.failed_checks.insert("node_stopped".into());
     assert_eq!(soak.judge(), judgement(Fail, &["node_stopped"]));
 }
+
+#[test]
+fn soak_without_the_failovers_that_it_should_cause_does_not_pass() {
+    let counts = |lacks_failover| SoakCounts { runs: 10, lacks_failover, ..SoakCounts::default() };
+    assert_eq!(counts(false).judge().outcome, Outcome::Pass);
+    assert_eq!(counts(true).judge().outcome, Outcome::Inconclusive);
+}

@@ -49,6 +49,7 @@ impl Nemesis {
             };
             if self.record.now() >= give_up_at {
                 active.starting.remove(&service);
+                self.record.patience.exhaust();
                 let timeout = HumanDuration(timeout);
                 let what = format!("{service} is not ready {timeout} after the last fault: {why}");
                 let must_answer = self.plan.scenario.promises().must_recover()

@@ -141,7 +141,7 @@ impl RunResult {
     #[must_use]
     pub fn note_on_denied_calls(&self) -> Option<String> {
         let calls = listed(&self.denied);
-        (!calls.is_empty()).then(|| {
+        (!self.denied.is_empty()).then(|| {
             format!("virtual time has denied {calls}; if a program needs that, use --real-time")
         })
     }

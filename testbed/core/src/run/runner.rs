@@ -12,12 +12,11 @@ use checker::maelstrom::Promise;
 use checker::{History, Verdict, outcome};
 
 use super::backend::Backend;
-use super::result::{Cause, Failure, RunResult, SeedReport};
+use super::result::{Cause, Failure, RunResult, SeedReport, Symptom};
 use super::statistics::Statistics;
 use super::{cause, lateness, majority, progress, traffic};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
-use crate::judge::{Judge, Outcome};
 use crate::plan::Plan;
 use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
@@ -102,10 +101,7 @@ fn checked(
     discard_doubtful_verdicts(scenario, &mut report);
     lateness::note_wait(scenario, &result, is_stuck(&report), &mut report);
     report.notes.extend(wording::note_on_pace(scenario));
-    if Judge::of(scenario).run(&report).outcome == Outcome::Fail {
-        report.notes.extend(result.note_on_denied_calls());
-        withdraw_if_interfered(scenario, &result, &mut report);
-    }
+    doubt_backend(&result, &mut report);
     report.notes.extend(hint_of_loss(scenario, &report, &result));
     if is_stuck(&report) {
         report.notes.extend(result.restarted.take());
@@ -114,15 +110,24 @@ fn checked(
     (report, result)
 }
 
-/// Makes a failed run inconclusive if its backend may be the cause.
-fn withdraw_if_interfered(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) {
-    let Some(interference) = result.interference else { return };
-    let causes = Judge::of(scenario).causes(report);
-    let symptom = causes[0].why(report).unwrap_or_default();
+/// If a run accuses its system, says how the backend may be the cause. Most programs do without a
+/// denied call, but after an interference the run shows nothing.
+fn doubt_backend(result: &RunResult, report: &mut SeedReport) {
+    let accuses = |symptom: &Symptom| match symptom {
+        Symptom::Unknown(_) | Symptom::Failed(Failure::NotReady { .. } | Failure::Interrupted) => {
+            false
+        }
+        other => !other.is_vacuous(),
+    };
+    let Some(symptom) = Symptom::all(report).find(accuses) else { return };
+    report.notes.extend(result.note_on_denied_calls());
 
-    report.verdicts.clear();
-    let what = format!("{interference}. That may be why: {symptom}");
-    report.failures = vec![Failure::OutOfReach { what }];
+    if let Some(interference) = result.interference {
+        let why = symptom.why(report).unwrap_or_default();
+        let what = format!("{interference}. That may be why: {why}");
+        report.verdicts.clear();
+        report.failures = vec![Failure::OutOfReach { what }];
+    }
 }
 
 /// Runs a seed without its faults. If the workload does not work even then, the user is to blame
@@ -179,7 +184,7 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
     }
 
     let says_all = |failure: &Failure| {
-        let is_known = Judge::of(scenario).failure(failure) == Outcome::KnownFailure;
+        let is_known = Symptom::Failed(failure.clone()).is_known(scenario);
         failure.is_of_command()
             || matches!(failure, Failure::BadWorkload { .. } | Failure::NothingTested { .. })
             || (matches!(failure, Failure::Misbehaved { .. }) && !is_known)

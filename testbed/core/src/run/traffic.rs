@@ -51,7 +51,9 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
         return;
     }
 
-    let has_own_client = scenario.variant().client().run.is_some();
+    let may_keep_data = scenario.variant().client().run.is_some()
+        && scenario.workload.kind.has_final_reads()
+        && !scenario.checks().promise_nothing();
     let why = match (scenario.command(), result.has_contact) {
         (Some(_), Some(false)) => {
             "the command has sent nothing to the system; give it the addresses with `env` in \
@@ -61,9 +63,9 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
             "this backend cannot see whether the command has used the system; run it in virtual \
              time, or with --backend local"
         }
-        (None, Some(false)) if has_own_client => {
-            "the client has sent nothing to the system over the network, so no fault can reach \
-             its data; let it ask the server at {ip}"
+        (None, Some(false)) if may_keep_data => {
+            "the client has sent nothing to the system, so no fault can reach its data; let it \
+             ask the server at {ip}"
         }
         _ => return,
     };

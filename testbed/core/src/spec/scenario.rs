@@ -215,7 +215,11 @@ impl Scenario {
     #[must_use]
     pub fn under(&self, variant: &str) -> Self {
         let variant = self.system().variant(variant).expect("the variant exists");
-        Self { variant: variant.name, ..self.clone() }
+        let mut scenario = Self { variant: variant.name, ..self.clone() };
+        if self.workload.recovery_timeout == self.variant().recovery_timeout() {
+            scenario.workload.recovery_timeout = variant.recovery_timeout();
+        }
+        scenario
     }
 
     /// System and variant, for reports. A program that has one system names only the variant.

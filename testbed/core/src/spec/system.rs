@@ -531,6 +531,11 @@ impl Description {
         self.start_timeout.map_or(default, |timeout| timeout.0)
     }
 
+    /// The deadline for a recovery, if the file promises one.
+    pub(crate) fn recovery_timeout(&self) -> Option<Duration> {
+        self.recovery_timeout.as_ref().map(|time| time.get_ref().0)
+    }
+
     /// Time that the nodes and the services get to catch up after the faults.
     #[must_use]
     pub fn settle_time(&self) -> Duration {

@@ -186,6 +186,10 @@ impl Phases for ServerCluster {
     fn complete(&self, result: &mut RunResult) {
         result.claims.append(&mut self.state().answers.claims);
         result.artifacts = self.artifacts();
+        if result.has_contact == Some(false) && self.layout().scenario().command().is_none() {
+            // No backend follows what a client sends over a Unix socket.
+            result.has_contact.take_if(|_| data::has_socket(self.layout().sandbox().dir()));
+        }
         result.restarted = self.describe_restarted();
         self.complete_without_logs(result);
     }

@@ -70,6 +70,11 @@ impl Listing {
     }
 }
 
+/// Whether a tree has a Unix socket.
+pub(crate) fn has_socket(root: &Path) -> bool {
+    WalkDir::new(root).into_iter().flatten().any(|entry| entry.file_type().is_socket())
+}
+
 /// Replaces the content of a directory beneath a root by that of another one, or by nothing. The
 /// directory itself stays: it may be a small disk.
 pub(crate) fn replace(root: io::Result<Dir>, dir: &Path, by: Option<&Path>) -> Result<(), Error> {

@@ -315,7 +315,12 @@ fn leader_changes(result: &RunResult) -> u64 {
     // Nodes that report their roles show all changes. The others are only asked at times.
     let mut sightings: Vec<_> = result.events.iter().filter_map(reported_leader).collect();
     if sightings.is_empty() {
-        let claims = result.claims.iter().filter(|claim| claim.leads);
+        // Two nodes may go on claiming to lead, so only the beginning of a claim counts.
+        let mut has_led = BTreeMap::new();
+        let claims = result
+            .claims
+            .iter()
+            .filter(|claim| has_led.insert(claim.node, claim.leads) != Some(true) && claim.leads);
         sightings.extend(claims.map(|claim| LeaderObservation {
             group: claim.group.to_string(),
             node: Some(claim.node),

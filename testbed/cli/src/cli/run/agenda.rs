@@ -9,7 +9,7 @@ use testbed::output::run_dir;
 use testbed::run::backend::Backend;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::{
-    Cost, Expectation, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError, ScenarioFile,
+    Cost, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError, ScenarioFile,
 };
 use testbed::spec::system::{Source, Suite};
 
@@ -140,10 +140,7 @@ impl<'a> Agenda<'a> {
                 );
             }
 
-            let promises_nothing = scenario.checks().all().into_iter().all(|check| {
-                check.is_required() || scenario.promises().expected(check) == Expectation::Any
-            });
-            if promises_nothing {
+            if scenario.checks().promise_nothing() {
                 eprintln!(
                     "note: {label} promises nothing for the workload {}, so a violation does not \
                      fail {id}",

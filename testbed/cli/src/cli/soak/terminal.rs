@@ -89,7 +89,9 @@ impl Control for Terminal<'_> {
 
     fn stops_shrinking(&self) -> bool {
         let end = self.flags.length.map(|length| length.0 + OVERTIME_MIN.max(length.0 / 4));
-        self.is_interrupted.load(Ordering::Relaxed) || end.is_some_and(|end| self.elapsed() >= end)
+        self.flags.no_shrink
+            || self.is_interrupted.load(Ordering::Relaxed)
+            || end.is_some_and(|end| self.elapsed() >= end)
     }
 
     fn progress(&self, tally: &Tally) {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::outcome::{self, Data};
-use checker::{Event, EventKind, History, Value};
+use checker::{Event, EventKind, Guarantee, History, Value};
 use futures::future::join_all;
 use tokio::time::sleep;
 
@@ -16,6 +16,7 @@ use super::{FinalPhase, RETRY_AFTER};
 use crate::cluster::patience::backoff;
 use crate::cluster::session::Session;
 use crate::run::result::{Failure, Shortfall};
+use crate::spec::scenario::Expectation;
 use crate::workload::{Check, Invocation};
 
 /// Shortest delay between two rounds of final reads.
@@ -64,6 +65,7 @@ impl FinalPhase<'_> {
 
         let wait = self.record.patience.wait();
         let mut timeout = workload.usual_recovery();
+        let usual_end = self.record.now() + timeout;
         let mut agreement: Option<Agreement> = None;
         let mut may_probe = true;
         loop {
@@ -87,14 +89,19 @@ impl FinalPhase<'_> {
                 (Ok([data]), _) => Some(Agreement { data, since: now }),
                 (Err(_), _) => None,
             };
-            let has_caught_up = self.applies_in_order()
-                && agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS);
+            let is_agreed =
+                agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS);
 
-            let is_stuck = self.lacks_last_probe();
-            let shortfall = match (is_stuck, wait.is_over()) {
+            let is_stuck = self.is_worth_waiting() && self.lacks_last_probe();
+            let has_waited_enough = if self.is_worth_waiting() {
+                wait.is_over() || (is_agreed && self.applies_in_order() && !is_stuck)
+            } else {
+                is_agreed || now >= usual_end
+            };
+            let shortfall = match (has_waited_enough, is_stuck) {
+                (false, _) => Shortfall::Pending,
                 (true, true) => Shortfall::Stuck,
-                (false, is_over) if is_over || has_caught_up => Shortfall::Lost,
-                _ => Shortfall::Pending,
+                (true, false) => Shortfall::Lost,
             };
             *self.shortfall.lock() = Some(shortfall);
             if shortfall != Shortfall::Pending {
@@ -131,14 +138,20 @@ impl FinalPhase<'_> {
         answers.into_iter().collect()
     }
 
-    /// Whether no write can still appear once all nodes have a later one. That holds for the
-    /// databases that have a built-in client, and linearizable registers promise it.
-    fn applies_in_order(&self) -> bool {
+    /// Whether a long wait could change the outcome. Registers that lack a write are not
+    /// linearizable, even if it comes later.
+    fn is_worth_waiting(&self) -> bool {
         let scenario = &self.plan.scenario;
-        let client = scenario.variant().client();
-        let is_linearizable = scenario.workload.kind.data() == Data::Registers
-            && scenario.promises().has_real_time_order();
-        is_linearizable || (client.builtin.is_some() && !client.is_http())
+        let has_failed = scenario.workload.kind.data() == Data::Registers
+            && scenario.promises().expected(Guarantee::Linearizable) == Expectation::Holds;
+        !has_failed && !scenario.checks().promise_nothing()
+    }
+
+    /// Whether no write can still appear once all nodes have a later one. That holds for the
+    /// databases that have a built-in client.
+    fn applies_in_order(&self) -> bool {
+        let client = self.plan.scenario.variant().client();
+        client.builtin.is_some() && !client.is_http()
     }
 
     fn is_data_missing(&self) -> bool {

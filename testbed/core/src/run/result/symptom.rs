@@ -6,6 +6,7 @@ use checker::{Event, Guarantee, Verdict, Witness};
 
 use super::{Failure, SeedReport, crash};
 use crate::spec::known_failure::KnownFailure;
+use crate::spec::scenario::Scenario;
 use crate::workload::Check;
 
 /// Symptom of a failing run.
@@ -68,8 +69,14 @@ impl Symptom {
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(": "))
     }
 
-    /// Whether an entry of `known_failures` means this symptom.
-    pub(crate) fn is_named_by(&self, KnownFailure(known): &KnownFailure) -> bool {
+    /// Whether a scenario, its system or one of its services lists it as known.
+    pub(crate) fn is_known(&self, scenario: &Scenario) -> bool {
+        let files = scenario.topology().scopes();
+        let of_systems = files.iter().flat_map(|scope| &scope.variant.known_failures);
+        of_systems.chain(&scenario.known_failures).any(|known| self.is_named_by(known))
+    }
+
+    fn is_named_by(&self, KnownFailure(known): &KnownFailure) -> bool {
         let name = self.name();
         let is_variant = match self {
             // Each workload reports a loss once more, in its own terms.

@@ -7,7 +7,8 @@ use checker::outcome::Data;
 use checker::{Guarantee, Verdict};
 
 use super::{
-    Fault, MachineFault, Profile, Promises, ScheduledFault, Sessions, Target, Topology, Transport,
+    Expectation, Fault, MachineFault, Profile, Promises, ScheduledFault, Sessions, Target,
+    Topology, Transport,
 };
 use crate::spec::system::Serves;
 use crate::workload::Check;
@@ -159,6 +160,13 @@ impl Checks<'_> {
             }
             _ => targets.contains(&Target::Clients).then_some(SilentCut::OfAll),
         }
+    }
+
+    /// Whether nothing is expected beyond what every system must do.
+    #[must_use]
+    pub fn promise_nothing(&self) -> bool {
+        let is_open = |check: Check| self.promises.expected(check) == Expectation::Any;
+        self.all().into_iter().all(|check| check.is_required() || is_open(check))
     }
 
     /// The promises in the system file on which a run gives no verdict.

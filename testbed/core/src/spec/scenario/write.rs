@@ -24,7 +24,7 @@ pub(super) fn write(scenario: &Scenario, draws: &Draws) -> String {
 fn sections(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
     head(text, scenario, draws)?;
     cluster(text, scenario)?;
-    workload(text, &scenario.workload, &scenario.client_capabilities())?;
+    workload(text, scenario)?;
     limits(text, scenario.limits)?;
 
     for scheduled in &scenario.faults {
@@ -105,11 +105,10 @@ fn limits(text: &mut String, limits: Limits) -> fmt::Result {
     Ok(())
 }
 
-fn workload(
-    text: &mut String,
-    workload: &WorkloadSettings,
-    client: &ClientCapabilities,
-) -> fmt::Result {
+fn workload(text: &mut String, scenario: &Scenario) -> fmt::Result {
+    let workload = &scenario.workload;
+    let client = &scenario.client_capabilities();
+
     writeln!(text, "\n[workload]\nkind = {}", inline(&workload.kind.source()))?;
     writeln!(text, "clients = {}", workload.clients)?;
 
@@ -163,7 +162,10 @@ fn workload(
     if workload.pace > 1 {
         writeln!(text, "pace = {}", workload.pace)?;
     }
-    if let Some(timeout) = workload.recovery_timeout {
+    // The deadline of the system stays in its file, so that a finding follows a change of it.
+    if let Some(timeout) = workload.recovery_timeout
+        && Some(timeout) != scenario.variant().recovery_timeout()
+    {
         writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(timeout))?;
     }
     writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))

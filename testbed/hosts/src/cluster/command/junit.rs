@@ -1,4 +1,4 @@
-//! The JUnit reports of a command: the one that it is asked for, and those among its `--output`.
+//! The JUnit reports of a command: the one that we ask for, and those among its `--output`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,8 +33,9 @@ impl Reports {
         environment.push(("SPLITBRAIN_JUNIT".to_owned(), seen.clone()));
 
         // pytest writes only one report, which the user may want to keep.
-        let outputs = &layout.scenario().sut.outputs;
-        if outputs.is_empty() {
+        let scenario = layout.scenario();
+        let mut words = scenario.command().into_iter().flat_map(|command| &command.words);
+        if scenario.sut.outputs.is_empty() && !words.any(|word| word.contains("no:junitxml")) {
             let stated = environment.iter().rfind(|(name, _)| name == "PYTEST_ADDOPTS");
             let inherited =
                 std::env::var("PYTEST_ADDOPTS").ok().filter(|_| hosts.hardware().is_none());

@@ -400,7 +400,7 @@ fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
 
 /// The system's own `recovery_timeout`. We hold our simulated store to the usual time.
 fn promised_recovery(scenario: &Scenario) -> Option<Duration> {
-    let stated = scenario.variant().recovery_timeout.as_ref().map(|time| time.get_ref().0);
+    let stated = scenario.variant().recovery_timeout();
     stated.or(scenario.profile().is_built_in.then_some(USUAL_RECOVERY))
 }
 
