@@ -1,4 +1,4 @@
-//! Lets programs rename the host's directories. An overlay without privileges refuses that with
+//! Lets programs rename directories of the host. An overlay without privileges refuses that with
 //! `EXDEV`, unless the directory is wholly in the private layer.
 //!
 //! A seccomp filter holds up each rename while a thread of ours looks at it (`seccomp_unotify(2)`).
