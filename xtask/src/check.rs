@@ -50,7 +50,8 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     parts.extend(impact.needs_simulator().then_some(Part::Simulated));
     let is_chosen = |test: &str| {
         let (package, _) = test.split_once("::").unwrap_or_default();
-        (impact.affected.contains(package) && !is_only_linted(&impact, package))
+        let has_run = package != "sim" && NOT_IN_SHORT_BUILD.contains(&package);
+        (impact.affected.contains(package) && !is_only_linted(&impact, package) && !has_run)
             || test.starts_with(VERDICTS)
     };
     let selection = Selection {
