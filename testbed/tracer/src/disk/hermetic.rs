@@ -16,8 +16,8 @@ use crate::inodes::Serial;
 /// How much larger the log of names may grow than that of an ordinary disk.
 const LIMIT_FACTOR: usize = 32;
 
-/// The permissions of all files and directories after a power loss. `chmod` has no stop, so the
-/// disk does not know the durable ones.
+/// The permissions of all files and directories after a power loss. The disk does not follow
+/// `chmod`, so it does not know the durable ones.
 const MODE: u32 = 0o700;
 
 impl Cache {

@@ -12,6 +12,7 @@
 //! | `status.rs`, `list.rs` | `stat`, `statfs` and times; the entries of directories |
 //! | `lock.rs` | locks, of which each machine has its own |
 //! | `outside.rs` | changes that no disk follows |
+//! | `overlay.rs` | what an overlay refuses |
 //! | `hermetic.rs` | the paths that a hermetic machine may use |
 
 mod aio;
@@ -33,6 +34,7 @@ pub(super) use self::lock::*;
 pub(super) use self::name::*;
 pub(super) use self::open::*;
 pub(super) use self::outside::{fsetxattr, setxattr};
+pub(super) use self::overlay::change_attribute;
 pub(super) use self::status::*;
 pub(super) use self::sync::*;
 pub(super) use self::write::*;

@@ -178,10 +178,10 @@ pub(super) fn rule(call: Sysno) -> Rule {
         readlinkat => emulate(machine::readlinkat),
         setxattr | lsetxattr => emulate(file::setxattr),
         fsetxattr => emulate(file::fsetxattr),
-        access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | chmod | fchmod
-        | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat | getxattr | lgetxattr
-        | fgetxattr | listxattr | llistxattr | flistxattr | removexattr | lremovexattr
-        | fremovexattr => Pass,
+        chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat
+        | removexattr | lremovexattr | fremovexattr => emulate(file::change_attribute),
+        access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | getxattr
+        | lgetxattr | fgetxattr | listxattr | llistxattr | flistxattr => Pass,
 
         // The machine.
         getrandom => emulate(random::getrandom),

@@ -93,5 +93,5 @@ fn note_attribute(call: &mut Call, file: &File, name: Ptr<u8>) -> Handled {
     if is_stored && call.read_path(name)?.to_string_lossy().starts_with("user.") {
         with_outside(call, own, |outside| outside.note_written(&seen_path(file)));
     }
-    Ok(Outcome::Pass)
+    super::overlay::change_attribute(call)
 }
