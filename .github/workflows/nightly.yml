@@ -34,6 +34,7 @@ jobs:
           - search
           - kv-engines
           - repeats
+          - pace
           - places
           - random-etcd
           - random-kv

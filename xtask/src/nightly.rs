@@ -101,6 +101,7 @@ const PARTS: &[Part] = &[
     Part::tests("search", "Soaks find the planted bugs of nodes", &["splitbrain::search::"]),
     Part::tests("kv-engines", "Our server on each engine", &["splitbrain::traced::every_engine_"]),
     Part::tests("repeats", "Each shipped system repeats", &["splitbrain::traced::every_system_"]),
+    Part::tests("pace", "Verdicts stay if timeouts are multiplied", &["splitbrain::pace::"]),
     Part::tests("places", "Failures replay in other places", &["splitbrain::places::"]),
     Part::tests("random-etcd", "etcd under random faults", &["splitbrain::traced::etcd_"]),
     Part::tests("random-kv", "Our server under random faults", &["splitbrain::traced::our_store_"]),

@@ -11,6 +11,9 @@ use serde_json::{Map, Value};
 
 use crate::units::nanoseconds;
 
+/// The kind of the event that ends a run whose [goal](crate::plan::Goal) is to time a failover.
+pub const FAILED_OVER: &str = "failed_over";
+
 /// The step that a fault has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -14,6 +14,7 @@
 //! | `active.rs`, `inject.rs` | the active faults; injecting and healing faults that overlap |
 //! | `disk.rs` | faults of disks, which take effect only when the node uses its disk |
 //! | `loss.rs` | faults that never end |
+//! | `failover.rs` | the fault that times a failover |
 //! | `clients.rs` | faults of the clients |
 //! | `services.rs` | the wait for a service that has been started again |
 //! | `upgrade.rs` | restarts with other parameters |
@@ -25,6 +26,7 @@ mod active;
 pub(crate) mod clients;
 mod disk;
 pub mod effect;
+mod failover;
 mod health;
 mod inject;
 mod loss;

@@ -18,8 +18,21 @@ pub struct Plan {
     pub seed: u64,
     /// Where the run departs from that of its seed. Only programs in virtual time follow it.
     pub fork: Option<Fork>,
-    /// Whether the run only measures a failover, and ends as soon as the system serves again.
-    pub ends_at_failover: bool,
+    /// What the run is for, which decides when it ends.
+    pub goal: Goal,
+}
+
+/// What a run is to find out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// A verdict.
+    Verdict,
+    /// The likely verdict. It waits only briefly, and so may take late data for lost.
+    Estimate,
+    /// The time until another host has the role of leader that its only fault aims at.
+    NextLeader,
+    /// The time from its only fault until a write succeeds.
+    NextWrite,
 }
 
 /// Where and how a run departs from that of its seed.
@@ -48,7 +61,7 @@ impl Plan {
     /// The run of a scenario with a seed.
     #[must_use]
     pub fn new(scenario: impl Into<Arc<Scenario>>, seed: u64) -> Self {
-        Self { scenario: scenario.into(), seed, fork: None, ends_at_failover: false }
+        Self { scenario: scenario.into(), seed, fork: None, goal: Goal::Verdict }
     }
 
     /// What the wall clocks show when a run in virtual time begins.

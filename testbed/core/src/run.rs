@@ -17,6 +17,7 @@ pub mod backend;
 mod cause;
 pub mod commands;
 pub mod cost;
+mod deadline;
 pub mod effect;
 mod ending;
 mod lateness;
@@ -42,14 +43,14 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use self::commands::Commands;
+pub use self::ending::Ending;
 use self::ending::FinalPhase;
-pub use self::ending::{Ending, FAILED_OVER};
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint, TestCase};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
-use crate::plan::Plan;
+use crate::plan::{Goal, Plan};
 use crate::run::result::{Failure, RunResult, Shortfall};
 use crate::workload::{Client, Operations, WorkloadKind};
 
@@ -82,7 +83,7 @@ impl Run {
     /// Begins a run on a cluster that is ready. All recorded times are relative to here.
     #[must_use]
     pub fn begin(plan: Plan, cluster: Arc<dyn Cluster>) -> Self {
-        let record = RunRecorder::begin(cluster.clone(), &plan.scenario);
+        let record = RunRecorder::begin(cluster.clone(), &plan);
         Self {
             plan,
             record,
@@ -153,6 +154,9 @@ impl Run {
         let cluster = self.cluster.clone();
         let nemesis = Nemesis::new(self.plan.clone(), cluster, self.record.clone(), actions);
         nemesis.begin().await;
+        if self.plan.goal == Goal::NextLeader {
+            return nemesis.replace_leader(0).await;
+        }
 
         let faults: Vec<_> = (0..scenario.faults.len())
             .map(|index| tokio::spawn(nemesis.clone().run(index)))
@@ -223,6 +227,9 @@ impl Run {
         self.counts = Some(self.record.counts());
         if self.failures.iter().any(Failure::is_of_command) {
             return; // The stacks of a hang are those of this moment.
+        }
+        if self.plan.goal == Goal::NextLeader {
+            return;
         }
 
         let phase = FinalPhase {

@@ -66,12 +66,6 @@ pub enum Error {
          system that allows overlays, such as ext4, or {SEE_DOCTOR}"
     )]
     Isolation(io::Error),
-    /// The machines of `local` could not change this file, although the user can.
-    #[error(
-        "too many files have another user or group than yours, such as {0}, and programs could not \
-         change them on `local`; use virtual time, or a copy that is yours"
-    )]
-    ForeignFiles(PathBuf),
     #[error(transparent)]
     Docker(#[from] DockerError),
 

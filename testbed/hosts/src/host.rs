@@ -96,6 +96,11 @@ pub(crate) trait Hosts: Send + Sync {
         self.hardware().map(|hardware| hardware.disks().changed_outside(host)).unwrap_or_default()
     }
 
+    /// What the roots may have refused to a program that the host would allow, with the remedy.
+    fn interference(&self) -> Option<String> {
+        None
+    }
+
     /// Number of packets that the machine of the clients has sent, if the backend counts them.
     fn packets_of_clients(&self) -> Option<u64> {
         None

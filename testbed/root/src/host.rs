@@ -91,18 +91,16 @@ impl Host {
     }
 }
 
-/// The entries that let the user change those files of an overlay that belong to others, and the
-/// first such file that is beyond the limits.
+/// The entries that let the user change those files of an overlay that belong to others.
 ///
 /// An overlay cannot copy a file whose user or group has no id in the namespace, as in a directory
 /// that a team shares. So the private layer gets them in advance, the topmost first. The search
 /// does not enter the user's own directories, or it would read each project in full.
-pub(crate) fn adopted(source: &Path, seen: &Path) -> (Vec<(PathBuf, Entry)>, Option<PathBuf>) {
+pub(crate) fn adopted(source: &Path, seen: &Path) -> Vec<(PathBuf, Entry)> {
     let own = (geteuid().as_raw(), getegid().as_raw());
     let is_writable = |path: &Path| access(path, Access::READ_OK | Access::WRITE_OK).is_ok();
 
     let mut entries = Vec::new();
-    let mut left_out = None;
     let mut bytes = 0;
     let mut pending = VecDeque::from([(source.to_owned(), seen.to_owned())]);
     while let Some((dir, seen)) = pending.pop_front() {
@@ -115,19 +113,17 @@ pub(crate) fn adopted(source: &Path, seen: &Path) -> (Vec<(PathBuf, Entry)>, Opt
             }
 
             if entries.len() == ADOPTED_MAX {
-                return (entries, left_out.or(Some(path)));
+                return entries;
             } else if file.is_dir() {
                 entries.push((seen.join(&name), Entry::Directory));
                 pending.push_back((path, seen.join(name)));
-            } else if bytes + file.len() > ADOPTED_BYTES_MAX {
-                left_out.get_or_insert(path);
-            } else if file.is_file() {
+            } else if file.is_file() && bytes + file.len() <= ADOPTED_BYTES_MAX {
                 bytes += file.len();
                 entries.push((seen.join(name), Entry::Copy(path)));
             }
         }
     }
-    (entries, left_out)
+    entries
 }
 
 /// How to show a path that has no mounts below it. Sockets, FIFOs and devices are left out.

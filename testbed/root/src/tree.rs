@@ -35,8 +35,6 @@ pub struct Root {
     pub ignores_permissions: bool,
     /// The bytes that the private layer holds, and likewise the temporary directories together.
     pub bytes_max: u64,
-    /// A file that the user can change on the host, but not in this root, if one is known.
-    pub unchangeable: Option<PathBuf>,
     /// Each entry has one for its parent.
     pub(crate) entries: BTreeMap<PathBuf, Entry>,
     /// What is at another path than on the host. A directory comes before those in it.
@@ -59,7 +57,6 @@ impl Root {
             is_read_only: false,
             ignores_permissions: false,
             bytes_max: 4 << 30,
-            unchangeable: None,
             entries,
             moves: Vec::new(),
             host,
@@ -126,9 +123,7 @@ impl Root {
             if let Entry::Overlay { source, .. } = &entry
                 && !rustix::process::geteuid().is_root()
             {
-                let (adopted, left_out) = host::adopted(source, &path);
-                self.entries.extend(adopted);
-                self.unchangeable = self.unchangeable.take().or(left_out);
+                self.entries.extend(host::adopted(source, &path));
             }
             self.entries.insert(path, entry);
         }

@@ -105,7 +105,7 @@ impl<'a> Observer<'a> {
 fn path_of(backend: &dyn Backend, scenario: &Scenario) -> Option<PathBuf> {
     // The generator of a user's workload runs outside the tracer.
     let is_traced = backend.capabilities().contains(&Capability::SystemCalls);
-    if !is_traced || scenario.workload.kind.is_custom() {
+    if !is_traced || (scenario.workload.kind.is_custom() && scenario.command().is_none()) {
         return None;
     }
 

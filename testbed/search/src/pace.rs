@@ -3,23 +3,27 @@
 //! The shipped scenarios and the generators are written for a system that does so within seconds.
 //! For a slower one they are stretched: all times are multiplied by one factor, and the rate of the
 //! clients is divided by it. So a run has as many operations and failovers as before.
+//!
+//! A command sets its own pace, so its runs are not stretched. Some of its faults last for longer
+//! than a failover instead.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use testbed::fault_event::FaultEvent;
-use testbed::plan::Plan;
-use testbed::run::FAILED_OVER;
+use testbed::fault_event::{FAILED_OVER, FaultEvent};
+use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{
-    End, Fault, MachineFault, Pick, Scenario, ScenarioFile, ScheduledFault, Start, Target,
-    Transport, suite,
+    End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile, ScheduledFault,
+    Start, Target, Transport, suite,
 };
 use testbed::spec::system::{CAN_LOSE, LEADER_OR_ANY};
 use testbed::workload::limits::Limits;
 use testbed::workload::settings::{PACE_MAX, WorkloadSettings};
 
 use crate::observer::Observer;
+use crate::repertoire::Repertoire;
 use crate::victims;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -40,52 +44,95 @@ pub(crate) const DEADLINE: Duration = Duration::from_millis(500);
 /// Number of nodes that fail in turn, if it is unknown which one leads.
 pub(crate) const VICTIMS_MAX: usize = 3;
 
+/// The faults that can take a leader away.
+pub(crate) const DEPOSING: [FaultKind; 3] =
+    [FaultKind::Pause, FaultKind::Kill, FaultKind::Partition];
+
+/// The time that the nodes and each service take to fail over, if they do.
+pub(crate) type Failovers = BTreeMap<Target, Duration>;
+
+/// Times the failovers that the faults of a file can cause.
+pub(crate) fn measure(
+    backend: &dyn Backend,
+    file: &ScenarioFile,
+    repertoire: &Repertoire,
+) -> Failovers {
+    if !applies_to(file) {
+        return Failovers::new();
+    }
+
+    let scenario = &file.scenario;
+    let calm = calm_scenario(backend, scenario);
+    let mut led = Vec::new();
+    for service in scenario.topology().parts().iter().filter(|part| part.elects_leader()) {
+        if file.random().is_some() && can_depose(scenario, repertoire, service.into()) {
+            led.push(service.into());
+        }
+    }
+
+    let mut failovers = Failovers::new();
+    if scenario.topology().members() > 1 && scenario.variant().always_shows_leader() {
+        led.push(Target::ALL);
+    } else if shows_in_writes(scenario) && !backend.is_real_time() {
+        let time = Observer::cached(backend, &calm, |observer| by_writes(observer, &calm));
+        failovers.extend(time.map(|time| (Target::ALL, time)));
+    }
+
+    for hosts in led {
+        let plan = loss(&calm, leader_of(hosts), Goal::NextLeader);
+        let watch = |observer: &mut Observer<'_>| time_to_recover(&observer.run(&plan));
+        failovers
+            .extend(Observer::cached(backend, &plan.scenario, watch).map(|time| (hosts, time)));
+    }
+    failovers
+}
+
+/// The leader of all nodes, or of a service.
+pub(crate) fn leader_of(hosts: Target) -> Target {
+    Target::Of(hosts.service().map_or(PartId::Shard(0), PartId::Service), Pick::Leader)
+}
+
+/// Whether the drawn faults can take the leader of the nodes, or of a service, away.
+pub(crate) fn can_depose(scenario: &Scenario, repertoire: &Repertoire, hosts: Target) -> bool {
+    let kinds = repertoire.kinds_at(scenario, hosts);
+    DEPOSING.iter().any(|kind| kinds.contains(kind)) && repertoire.limits.at_steps.is_none()
+}
+
 /// Whether the times of a file follow the pace. Those that a user has scripted stay, and so do
 /// those on which a limit depends.
-pub(crate) fn applies_to(file: &ScenarioFile) -> bool {
+fn applies_to(file: &ScenarioFile) -> bool {
     let scenario = &file.scenario;
     let is_shipped = suite::find(&scenario.source).is_some_and(|shipped| shipped.dir == "common");
     let has_elections =
         !scenario.faults.is_empty() || scenario.profile().transport == Transport::Routed;
 
-    (file.random().is_some() || (is_shipped && has_elections))
-        && scenario.topology().members() > 1
+    (file.random().is_some() || (is_shipped && has_elections && scenario.command().is_none()))
         && scenario.workload.pace == 1
         && scenario.limits == Limits::default()
-        && scenario.command().is_none()
         && !scenario.profile().is_built_in
         && !scenario.topology().is_hermetic()
 }
 
-/// Keeps the leader away until another leads, and returns the time that this takes. `None` if no
-/// other node takes over, or if nothing would show it.
-pub(crate) fn failover(backend: &dyn Backend, scenario: &Scenario) -> Option<Duration> {
-    let system = scenario.variant();
-    let shows_in_writes = scenario.workload.kind.has_final_reads()
+/// Whether the writes of a workload must go on after the loss of any node.
+fn shows_in_writes(scenario: &Scenario) -> bool {
+    scenario.workload.kind.has_final_reads()
         && scenario.can_lose() > 0
         && !victims::is_application(scenario)
-        && !backend.is_real_time();
-    if !system.always_shows_leader() && !shows_in_writes {
-        return None;
+}
+
+/// Times the failover of nodes that may not say which of them leads.
+fn by_writes(observer: &mut Observer<'_>, calm: &Scenario) -> Option<Duration> {
+    let mut lose = |victim| observer.run(&loss(calm, victim, Goal::NextWrite));
+    if calm.variant().may_hide_leader() {
+        let result = lose(Target::nodes(Pick::Role(LEADER_OR_ANY)));
+        if result.events.iter().any(|event| event.kind.has_name("leader")) {
+            return time_to_recover(&result);
+        }
     }
 
-    let calm = calm_scenario(backend, scenario);
-    Observer::cached(backend, &calm, |observer| {
-        let mut lose = |victim| observer.run(&loss(&calm, victim));
-        if system.always_shows_leader() {
-            return time_to_recover(&lose(Target::shard(0, Pick::Leader)));
-        }
-        if system.may_hide_leader() {
-            let result = lose(Target::nodes(Pick::Role(LEADER_OR_ANY)));
-            if result.events.iter().any(|event| event.kind.has_name("leader")) {
-                return time_to_recover(&result);
-            }
-        }
-
-        let nodes = calm.topology().nodes().take(VICTIMS_MAX);
-        let times = nodes.filter_map(|id| time_to_recover(&lose(Target::Node(id as u16))));
-        times.max().filter(|time| *time >= DEADLINE)
-    })
+    let nodes = calm.topology().nodes().take(VICTIMS_MAX);
+    let times = nodes.filter_map(|id| time_to_recover(&lose(Target::Node(id as u16))));
+    times.max().filter(|time| *time >= DEADLINE)
 }
 
 /// A short run that depends only on the cluster and on the kind of its workload.
@@ -117,10 +164,10 @@ fn calm_scenario(backend: &dyn Backend, scenario: &Scenario) -> Scenario {
 }
 
 /// A pause closes no connection, so only a timeout can reveal it.
-fn loss(calm: &Scenario, victim: Target) -> Plan {
+fn loss(calm: &Scenario, victim: Target, goal: Goal) -> Plan {
     let pause = ScheduledFault::within(Fault::Pause(victim.into()), LOSS_AT, MINUTE);
     let faults = vec![ScheduledFault { end: End::Never, ..pause }];
-    Plan { ends_at_failover: true, ..Plan::new(Scenario { faults, ..calm.clone() }, 0) }
+    Plan { goal, ..Plan::new(Scenario { faults, ..calm.clone() }, 0) }
 }
 
 fn time_to_recover(result: &RunResult) -> Option<Duration> {
@@ -131,11 +178,15 @@ fn time_to_recover(result: &RunResult) -> Option<Duration> {
     Some(Duration::from_millis((end.time - lost_at).div_ceil(1_000_000)))
 }
 
-/// The factor by which a scenario is stretched for a system with this failover.
-pub(crate) fn factor(scenario: &Scenario, failover: Option<Duration>) -> u32 {
+/// The factor by which a scenario is stretched for a system with these failovers.
+pub(crate) fn factor(scenario: &Scenario, failovers: &Failovers) -> u32 {
+    let Some(slowest) = failovers.values().max().filter(|_| scenario.command().is_none()) else {
+        return 1;
+    };
+
     let is_routed = scenario.profile().transport == Transport::Routed;
     let usual = if is_routed { USUAL_FAILOVER_OF_NODES } else { USUAL_FAILOVER };
-    let wanted = failover.unwrap_or_default().div_duration_f64(usual).round();
+    let wanted = slowest.div_duration_f64(usual).round();
 
     // Like the bounds below, this keeps the scenario valid as a file.
     let room = HOUR.div_duration_f64(scenario.workload.duration);

@@ -1,14 +1,13 @@
 //! Turns a scenario file and a seed into a plan.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
 
 use crate::draw::{self, periodic};
-use crate::pace;
+use crate::pace::{self, Failovers};
 use crate::repertoire::Repertoire;
 use crate::survey::Survey;
 
@@ -17,7 +16,7 @@ pub struct Planner<'a> {
     pub(crate) backend: &'a dyn Backend,
     pub(crate) file: &'a ScenarioFile,
     pub(crate) repertoire: Repertoire,
-    failover: OnceLock<Option<Duration>>,
+    failovers: OnceLock<Failovers>,
     survey: OnceLock<Survey>,
 }
 
@@ -26,7 +25,7 @@ impl<'a> Planner<'a> {
     #[must_use]
     pub fn new(backend: &'a dyn Backend, file: &'a ScenarioFile) -> Self {
         let repertoire = Repertoire::new(backend, file);
-        Self { backend, file, repertoire, failover: OnceLock::new(), survey: OnceLock::new() }
+        Self { backend, file, repertoire, failovers: OnceLock::new(), survey: OnceLock::new() }
     }
 
     /// The plan of a seed. The first call may survey the system.
@@ -56,14 +55,14 @@ impl<'a> Planner<'a> {
         Plan::new(pace::stretched(scenario, self.pace()), seed)
     }
 
-    /// The time that a failover takes, as far as the survey has measured it.
-    pub(crate) fn failover(&self) -> Option<Duration> {
-        *self.failover.get()?
+    /// The time that each failover takes. The first call may measure them.
+    pub(crate) fn failovers(&self) -> &Failovers {
+        self.failovers.get_or_init(|| pace::measure(self.backend, self.file, &self.repertoire))
     }
 
     /// The factor by which its plans are stretched.
     pub(crate) fn pace(&self) -> u32 {
-        pace::factor(&self.file.scenario, self.failover())
+        self.failovers.get().map_or(1, |failovers| pace::factor(&self.file.scenario, failovers))
     }
 
     /// The names of the faults that `random` may draw, as `tolerates` has them.
@@ -75,12 +74,10 @@ impl<'a> Planner<'a> {
     /// Surveys the system, unless that has been done. `None` if no generator would use the result.
     pub(crate) fn survey(&self) -> Option<&Survey> {
         let scenario = &self.file.scenario;
-        if pace::applies_to(self.file) {
-            self.failover.get_or_init(|| pace::failover(self.backend, scenario));
-        }
+        let failovers = self.failovers();
 
         let is_used = self.file.random().is_some() && scenario.sut.hooks.generator().is_none();
-        let take = || Survey::take(self.backend, scenario, &self.repertoire, self.failover());
+        let take = || Survey::take(self.backend, scenario, &self.repertoire, failovers);
         is_used.then(|| self.survey.get_or_init(take))
     }
 }

@@ -35,9 +35,10 @@ use std::sync::Arc;
 use checker::EventKind;
 use checker::maelstrom::Promise;
 use rand::Rng as _;
+use testbed::cluster::patience::BRIEF_WAIT;
 use testbed::error::Error;
 use testbed::output::run_dir::command;
-use testbed::plan::Plan;
+use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
@@ -173,6 +174,7 @@ pub fn shrink(
         seed,
         runs: 1,
         budget,
+        goal: Goal::Verdict,
         misses: 0,
         with_needed_faults: None,
         tried: BTreeSet::new(),
@@ -185,11 +187,11 @@ pub fn shrink(
     let original = shrinker.best.clone();
 
     // If time runs out, a regression test is worth more than the last few operations.
-    shrinker.reduce_faults();
+    shrinker.with_brief_waits(Shrinker::reduce_faults);
     let reduced = shrinker.best.clone();
     let lasting =
         if options.makes_test { shrinker.find_lasting(&original, &reduced) } else { None };
-    shrinker.reduce();
+    shrinker.with_brief_waits(Shrinker::reduce);
 
     shrinker.runs_max = runs_max;
     let rate = shrinker.measure(rate_seeds);
@@ -253,6 +255,8 @@ struct Shrinker<'a> {
     /// Number of runs so far.
     runs: u64,
     budget: Budget,
+    /// The goal of the next run.
+    goal: Goal,
     /// Number of attempts of the current pass since its last gain.
     misses: u64,
     /// The size at which no more faults could be removed. A thorough search tries again anyway.
@@ -265,6 +269,40 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
+    /// Makes some reductions without the long wait that is most of the cost of a failing run. If
+    /// their result was only late, makes them again with it.
+    fn with_brief_waits(&mut self, reductions: fn(&mut Self)) {
+        if self.result.waited < 2 * BRIEF_WAIT {
+            return reductions(self);
+        }
+
+        let mut hasty = Self {
+            goal: Goal::Estimate,
+            symptom: self.symptom.clone(),
+            known: self.known.clone(),
+            best: self.best.clone(),
+            report: self.report.clone(),
+            result: self.result.clone(),
+            tried: self.tried.clone(),
+            error: None,
+            ..*self
+        };
+        reductions(&mut hasty);
+        self.is_stopped = hasty.is_stopped;
+        self.error = self.error.take().or(hasty.error);
+        if hasty.best == self.best && hasty.seed == self.seed {
+            self.runs = hasty.runs;
+            return;
+        }
+
+        let (report, result) = run_plan(self.backend, &Plan::new(hasty.best.clone(), hasty.seed));
+        if self.still_fails(&report) {
+            *self = Self { report, result, goal: Goal::Verdict, error: self.error.take(), ..hasty };
+        } else {
+            reductions(self);
+        }
+    }
+
     /// Runs a smaller scenario with a few seeds, and keeps it if it still shows the symptom.
     fn attempt(&mut self, candidate: &Scenario) -> bool {
         self.attempt_with(candidate, self.budget.seeds)
@@ -330,7 +368,8 @@ impl Shrinker<'_> {
             return None;
         }
 
-        let (report, result) = run_plan(self.backend, &Plan::new(scenario.clone(), seed));
+        let (report, result) =
+            run_plan(self.backend, &Plan { goal: self.goal, ..Plan::new(scenario.clone(), seed) });
         self.runs += 1;
 
         if report.failures.iter().any(|failure| matches!(failure, Failure::BadWorkload { .. })) {

@@ -30,7 +30,7 @@ use testbed::spec::scenario::{
 pub use self::command::Baseline;
 pub use self::steps::Step;
 use crate::observer::Observer;
-use crate::pace::{self, DEADLINE, VICTIMS_MAX};
+use crate::pace::{self, DEADLINE, Failovers, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
@@ -76,6 +76,9 @@ pub struct Survey {
     /// The same for test templates, by the load of a timeline.
     #[serde(skip)]
     pub of_templates: BTreeMap<String, Baseline>,
+    /// The failovers that some faults of a command must outlast.
+    #[serde(skip)]
+    pub failovers: Failovers,
 }
 
 impl Survey {
@@ -91,18 +94,18 @@ impl Survey {
         of_service.map_or(self, |(_, survey)| survey)
     }
 
-    /// Watches a first run of a system whose failover takes this time.
+    /// Watches a first run of a system whose failovers take these times.
     pub(crate) fn take(
         backend: &dyn Backend,
         scenario: &Scenario,
         repertoire: &Repertoire,
-        failover: Option<Duration>,
+        failovers: &Failovers,
     ) -> Self {
         if scenario.command().is_some() {
-            return command::survey(backend, scenario);
+            return Self { failovers: failovers.clone(), ..command::survey(backend, scenario) };
         }
 
-        let pace = pace::factor(scenario, failover);
+        let pace = pace::factor(scenario, failovers);
         let first = first_scenario(scenario, repertoire);
         let plan = Plan::new(pace::stretched(first.clone(), pace), 0);
         let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
@@ -115,14 +118,21 @@ impl Survey {
             }
         });
 
-        // Faults that last as long as some minor timeout would never cause a failover.
-        if let Some(failover) = failover.map(|time| (time / pace).max(TIMEOUT_MIN))
-            && (pace > 1 || survey.timeouts.iter().all(|timeout| *timeout < failover / 2))
-        {
-            survey.timeouts.retain(|timeout| *timeout >= failover / 2);
-            survey.timeouts.push(failover);
+        survey.aim_at_failover(failovers.get(&Target::ALL), pace);
+        for (service, survey) in &mut survey.of_services {
+            survey.aim_at_failover(failovers.get(service), pace);
         }
         survey
+    }
+
+    /// Faults that last as long as some minor timeout would never cause a failover.
+    fn aim_at_failover(&mut self, failover: Option<&Duration>, pace: u32) {
+        if let Some(failover) = failover.map(|time| (*time / pace).max(TIMEOUT_MIN))
+            && (pace > 1 || self.timeouts.iter().all(|timeout| *timeout < failover / 2))
+        {
+            self.timeouts.retain(|timeout| *timeout >= failover / 2);
+            self.timeouts.push(failover);
+        }
     }
 }
 

@@ -235,16 +235,25 @@ fn too_many_files_of_others_are_no_failure_of_the_program() {
         .assert(0, &[]);
     site.line("run --seed 1 -- cat a/z/file").assert(0, &[]);
 
-    let [code, code_of_local] = if geteuid().is_root() { [3, 2] } else { [0, 0] };
+    let code = if geteuid().is_root() { 3 } else { 0 };
     for change in ["tee a/z/file", "rm a/z/file", "mkdir a/z/new", "mv a/z/file ."] {
         site.line(&format!("run --seed 1 -- {change}")).assert(code, &[]);
     }
+}
 
-    // In a user namespace, the files of all others seem to belong to `nobody`.
-    let user =
-        if geteuid().is_root() { "setpriv --reuid 1234 --regid 1234 --clear-groups" } else { "" };
-    let run = "bin/splitbrain run no-faults --backend local --out local -- tee a/z/file";
-    site.privileged_shell(&format!("{user} {run}")).assert(code_of_local, &[]);
+/// Regression: `chmod` in virtual time, and any change on `local`, failed the command.
+#[test]
+#[ignore = "needs servers"]
+fn file_of_another_group_below_own_ones_is_no_failure_of_the_program() {
+    let site = Site::new();
+    site.shell("mkdir -p a/b; touch a/b/file").assert(0, &[]);
+    site.privileged_shell("chgrp $(id -g) a/b/file").assert(0, &[]);
+
+    let code = if geteuid().is_root() { 3 } else { 0 };
+    for run in ["run no-faults --seed 1", "run no-faults --backend local"] {
+        site.line(&format!("{run} -- chmod +x a/b/file")).assert(code, &[]);
+        site.line(&format!("{run} -- test -x a/b/file")).fails(&["exit_code"], &[]);
+    }
 }
 
 /// Regression: each of these commands failed, although it is correct.

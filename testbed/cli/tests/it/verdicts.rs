@@ -25,6 +25,7 @@ struct Table {
 #[serde(deny_unknown_fields)]
 struct Case {
     arguments: String,
+    shrinks: Option<bool>,
     rows: Vec<Row>,
 }
 
@@ -56,8 +57,12 @@ impl Case {
             install(&site, &row.flaw);
             for command in COMMANDS {
                 // Only the first finding is used.
-                let is_spare = command.starts_with("soak") && finding.exists();
-                let flags = if is_spare { "--json --no-shrink" } else { "--json" };
+                let is_spare = finding.exists() || self.shrinks == Some(false);
+                let flags = if is_spare && command.starts_with("soak") {
+                    "--json --no-shrink"
+                } else {
+                    "--json"
+                };
                 let line = format!("{command} {flags} {}", self.arguments);
                 differences.extend(row.difference(&site, &line));
             }
@@ -108,6 +113,8 @@ pub(crate) fn install(site: &Site, flaw: &str) {
         let text = String::from_iter(text.split_inclusive('\n').map(with_flaw));
         site.script(file.file_name().to_str().unwrap(), &text);
     }
+    site.write("node.py", include_str!("../../../../examples/nodes/node.py"));
+    site.write("example_raft.py", include_str!("../../../../examples/nodes/raft.py"));
 }
 
 #[test]

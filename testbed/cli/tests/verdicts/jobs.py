@@ -31,7 +31,8 @@ def answer(method, path):
         os.fsync(log)
         jobs.append(int(path[1:]))
         return 200, None
-    if flaw == "backs-off" and time.monotonic() < started + 300 or flaw == "worker-hangs":
+    delay = {"hesitates": 3, "lags": 45, "backs-off": 300, "worker-hangs": 1e9}.get(flaw, 0)
+    if time.monotonic() < started + delay:
         return 200, []
     return 200, jobs
 

@@ -9,10 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::workload::settings::{RECOVERY_TIMEOUT, WorkloadSettings};
+use crate::plan::{Goal, Plan};
+use crate::workload::settings::RECOVERY_TIMEOUT;
 
-/// The default of `recovery_timeout` where the user has to wait for it.
-const REAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default of `recovery_timeout` where the user has to wait for it, and the limit of a
+/// [`Goal::Estimate`].
+pub const BRIEF_WAIT: Duration = Duration::from_secs(60);
 
 /// Time for which attempts follow each other closely.
 const EAGER_FOR: Duration = Duration::from_secs(10);
@@ -43,10 +45,13 @@ pub struct Wait<'a> {
 }
 
 impl Patience {
-    pub(super) fn new(workload: &WorkloadSettings, is_real_time: bool) -> Self {
-        let least = workload.usual_recovery();
-        let default = if is_real_time { REAL_TIMEOUT } else { RECOVERY_TIMEOUT };
-        let limit = workload.recovery_timeout.unwrap_or(default.max(least));
+    pub(super) fn new(plan: &Plan, is_real_time: bool) -> Self {
+        let workload = &plan.scenario.workload;
+        let most = if plan.goal == Goal::Estimate { BRIEF_WAIT } else { Duration::MAX };
+        let default = if is_real_time { BRIEF_WAIT } else { RECOVERY_TIMEOUT };
+
+        let least = workload.usual_recovery().min(most);
+        let limit = workload.recovery_timeout.unwrap_or(default.max(least)).min(most);
         Self { limit, least, end: OnceLock::new(), longest: Mutex::default() }
     }
 

@@ -20,7 +20,8 @@ use crate::cluster::messages::Message;
 use crate::cluster::patience::Patience;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::name::Name;
-use crate::spec::scenario::{CountUnit, PartId, Pick, Scenario, Start, Target, Trigger};
+use crate::plan::Plan;
+use crate::spec::scenario::{CountUnit, PartId, Pick, Start, Target, Trigger};
 use crate::units::nanoseconds;
 use crate::workload::protocol::Message as Request;
 use crate::workload::{Completion, Function, Invocation, Shared};
@@ -102,7 +103,8 @@ pub struct ClientId {
 impl RunRecorder {
     /// Creates the recorder of a workload that begins now.
     #[must_use]
-    pub fn begin(cluster: Arc<dyn Cluster>, scenario: &Scenario) -> Arc<Self> {
+    pub fn begin(cluster: Arc<dyn Cluster>, plan: &Plan) -> Arc<Self> {
+        let scenario = &plan.scenario;
         let triggers = scenario.faults.iter().filter_map(|fault| match &fault.start {
             Start::When(trigger) => {
                 Some(Watch { trigger: trigger.clone(), first: None, is_seen: false })
@@ -117,7 +119,7 @@ impl RunRecorder {
         );
         let record = Self {
             origin: cluster.now(),
-            patience: Arc::new(Patience::new(&scenario.workload, cluster.is_real_time())),
+            patience: Arc::new(Patience::new(plan, cluster.is_real_time())),
             preserves_writes: scenario.variant().events.is_none()
                 && !scenario.promises().has_real_time_order(),
             cluster,

@@ -30,7 +30,8 @@ use super::result::{Failure, Shortfall};
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
-use crate::plan::Plan;
+use crate::fault_event::FAILED_OVER;
+use crate::plan::{Goal, Plan};
 use crate::seed::stream;
 use crate::spec::system::Serves;
 use crate::units::nanoseconds;
@@ -39,9 +40,6 @@ use crate::workload::check::RunRecord;
 
 /// Delay before a probe or a final read is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-
-/// The kind of the event with which a plan that only measures a failover ends.
-pub const FAILED_OVER: &str = "failed_over";
 
 /// What a system adds to the end of a run.
 #[async_trait]
@@ -86,8 +84,8 @@ impl FinalPhase<'_> {
             Ok(probes) => probes,
             Err(failure) => return vec![failure],
         };
-        if self.plan.ends_at_failover {
-            return self.await_failover(&probes).await;
+        if self.plan.goal == Goal::NextWrite {
+            return self.await_write(&probes).await;
         }
 
         let mut failures = Vec::new();
@@ -144,19 +142,13 @@ impl FinalPhase<'_> {
         failures
     }
 
-    /// Notes the time at which the system has got over the loss of a node.
-    async fn await_failover(&self, probes: &[(u32, String)]) -> Vec<Failure> {
-        // To settle, a system with this role has had to show a new leader.
-        let system = self.plan.scenario.variant();
-        if system.roles.get("leader").is_none() || system.may_hide_leader() {
-            let failures = self.probe(&mut self.sessions().await, probes).await;
-            if !failures.is_empty() {
-                return failures;
-            }
+    /// Notes the time at which the system takes writes again.
+    async fn await_write(&self, probes: &[(u32, String)]) -> Vec<Failure> {
+        let failures = self.probe(&mut self.sessions().await, probes).await;
+        if failures.is_empty() {
+            self.record.note(None, NodeEventKind::other(FAILED_OVER, []));
         }
-
-        self.record.note(None, NodeEventKind::other(FAILED_OVER, []));
-        Vec::new()
+        failures
     }
 
     /// If only the leaders serve and one has changed, binds the sessions to the present ones. An

@@ -14,6 +14,7 @@ use crate::cluster::Endpoint;
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Fault, Scenario};
 use crate::units::nanoseconds;
+use crate::workload::check::end_of;
 
 pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]) -> Verdict {
     let mut writes = Vec::from_iter(history.operations().iter().filter(|operation| {
@@ -49,10 +50,6 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
     Verdict::Holds
 }
 
-fn end_of(operation: &Operation) -> u64 {
-    operation.completion().map_or(u64::MAX, |reply| reply.time)
-}
-
 /// Finds a time in which no write succeeds, and each of some nodes fails one after the timeout.
 /// Returns its start, and the last of those writes.
 fn outage<'h>(
@@ -62,8 +59,6 @@ fn outage<'h>(
     period: &Range<u64>,
 ) -> Option<(u64, &'h Operation)> {
     let timeout = nanoseconds(scenario.workload.availability_timeout);
-    let sessions = scenario.sessions();
-    let node_of = |session: u64| sessions.node_of(session % sessions.count());
 
     // Followers may refuse writes, so it takes a failure at each node.
     let mut since = period.start;
@@ -73,7 +68,7 @@ fn outage<'h>(
             since = end_of(write);
             failed_at.clear();
         } else if end_of(write) > since + timeout {
-            failed_at.insert(node_of(write.process()));
+            failed_at.insert(scenario.sessions().node_of_process(write.process()));
             if nodes.is_subset(&failed_at) {
                 return Some((since, write));
             }

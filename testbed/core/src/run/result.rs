@@ -20,6 +20,7 @@ use crate::cluster::TestCase;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;
+use crate::name::Name;
 use crate::problem::listed;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
@@ -80,10 +81,12 @@ pub struct RunResult {
     pub tests: Vec<TestCase>,
     /// Whether the clients have sent anything to the servers. `None` if the backend cannot tell.
     pub has_contact: Option<bool>,
+    /// The services whose leader was seen to change, once for each change.
+    pub failovers_of_services: Vec<Name>,
     /// Whether only a run without faults can show that the client's requests fit the server.
     pub needs_control: bool,
     /// What the backend has done to a program that no real machine would do, with the remedy.
-    pub interference: Option<&'static str>,
+    pub interference: Option<String>,
     /// The system calls that virtual time has denied to any program.
     pub denied: BTreeSet<String>,
     /// The state of the servers that were restarted. It becomes a note if the cluster is stuck.

@@ -14,7 +14,7 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Cause, Failure, RunResult, SeedReport, Symptom};
 use super::statistics::Statistics;
-use super::{cause, lateness, majority, progress, traffic};
+use super::{cause, deadline, lateness, majority, progress, traffic};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::plan::Plan;
@@ -122,7 +122,7 @@ fn doubt_backend(result: &RunResult, report: &mut SeedReport) {
     let Some(symptom) = Symptom::all(report).find(accuses) else { return };
     report.notes.extend(result.note_on_denied_calls());
 
-    if let Some(interference) = result.interference {
+    if let Some(interference) = &result.interference {
         let why = symptom.why(report).unwrap_or_default();
         let what = format!("{interference}. That may be why: {why}");
         report.verdicts.clear();
@@ -143,12 +143,12 @@ fn control(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Option<Fail
 
 /// Whether some part of the cluster does not serve at the end of a run.
 pub(super) fn is_stuck(report: &SeedReport) -> bool {
-    let answers_again = Check::from(Promise::AnswersAgain);
-    report.failures.iter().any(Failure::is_of_stuck_cluster)
-        || report
-            .verdicts
-            .iter()
-            .any(|(check, verdict)| *check == answers_again && verdict.is_violated())
+    // One that has only missed its deadline has a kind.
+    let never_answers = matches!(
+        report.verdict(Promise::AnswersAgain),
+        Some(Verdict::Violated(evidence)) if evidence.kind.is_none()
+    );
+    never_answers || report.failures.iter().any(Failure::is_of_stuck_cluster)
 }
 
 /// Tells of the default of `can_lose`, if a run that has relied on it has failed.
@@ -228,6 +228,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
     report.verdicts = verdicts;
     report.statistics = scenario.command().is_none().then_some(statistics);
     check_stuck_cluster(scenario, history, report);
+    deadline::check(scenario, result, history, report);
 
     let gaps = checker::gaps(history, events);
     report.failures.extend(super::promises::check_outages(scenario, &gaps, events));

@@ -409,7 +409,7 @@ pub(super) fn calls_of(
 }
 
 /// The time of an operation's completion, in nanoseconds. Without one, it never ends.
-pub(super) fn end_of(operation: &Operation) -> u64 {
+pub(crate) fn end_of(operation: &Operation) -> u64 {
     operation.completion().map_or(u64::MAX, |completion| completion.time)
 }
 

@@ -13,6 +13,7 @@ use futures::future::join_all;
 use testbed::cluster::patience::Wait;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::plan::Goal;
 use testbed::run::result::{ClaimSource, Failure, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::spec::scenario::Scenario;
@@ -139,6 +140,7 @@ impl Phases for ServerCluster {
             return failed;
         }
 
+        self.find_leaders_of_services().await;
         let mut run = Run::begin_with_clients(plan.clone(), self.clone()).await;
         self.state().answers.begin();
         let packets_before = self.hosts.packets_of_clients();
@@ -185,6 +187,7 @@ impl Phases for ServerCluster {
 
     fn complete(&self, result: &mut RunResult) {
         result.claims.append(&mut self.state().answers.claims);
+        result.failovers_of_services.append(&mut self.state().roles.failovers);
         result.artifacts = self.artifacts();
         if result.has_contact == Some(false) && self.layout().scenario().command().is_none() {
             // No backend follows what a client sends over a Unix socket.
@@ -200,6 +203,7 @@ impl ServerCluster {
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
         result.failures.extend(self.state().missed.failure(&*self.hosts, self.disks()));
+        result.interference = result.interference.take().or_else(|| self.hosts.interference());
         self.hosts.export_outputs(result);
         result.notes.extend(self.state().missed.hint_of_scratch(self.layout()));
         if let Some(disks) = self.disks() {
@@ -352,7 +356,7 @@ impl Ending for ServerCluster {
 
         let system = self.layout().system();
         let scenario = self.layout().scenario();
-        if !scenario.faults.is_empty() && !self.layout().plan().ends_at_failover {
+        if !scenario.faults.is_empty() && self.layout().plan().goal != Goal::NextWrite {
             sleep(system.settle_time()).await;
         }
 
@@ -394,6 +398,8 @@ impl Ending for ServerCluster {
     }
 
     async fn inspect(&self, record: &RunRecorder, _has_recovered: bool) -> Vec<Failure> {
+        self.find_leaders_of_services().await;
+
         let (events, failure) =
             self.run_final_probe("final", self.layout().system().probe.last.as_ref()).await;
         for event in events {

@@ -35,11 +35,21 @@ pub(super) struct KnownRoles {
     backoffs: BTreeMap<(String, u16), Backoff>,
     /// The same for each service that is a system.
     of_services: BTreeMap<Name, Self>,
+    /// The member that was last found to lead each shard of each service.
+    leaders: BTreeMap<(Name, u16), u64>,
+    /// The service of each change among these.
+    pub(super) failovers: Vec<Name>,
     /// The event files of the members of a service. They serve only to find its roles.
     tails: Vec<EventTail>,
 }
 
 impl KnownRoles {
+    fn note_leader(&mut self, service: Name, shard: u16, leader: u64) {
+        if self.leaders.insert((service, shard), leader).is_some_and(|last| last != leader) {
+            self.failovers.push(service);
+        }
+    }
+
     /// Takes note of an event, if it is a shard record or names some nodes.
     pub(super) fn observe(&mut self, event: &NodeEventKind) {
         if let Some(Transition::ShardRecord(record)) = event.node_event()
@@ -128,7 +138,18 @@ impl ServerCluster {
         if scope.variant.roles.get("leader").is_some() {
             shard.leader = self.holders_for_fault(scope, "leader", part.shard()).await?.pop_first();
         }
+        if let Some(service) = scope.service {
+            self.state().roles.note_leader(service, part.shard(), shard.leader?);
+        }
         Some([shard.holder(pick)?].into())
+    }
+
+    /// Asks for the leader of each service, so that a soak learns whether any has changed.
+    pub(super) async fn find_leaders_of_services(&self) {
+        let parts = self.layout.scenario().topology().parts();
+        for service in parts.iter().filter(|part| part.elects_leader()) {
+            self.named_holders(Target::Of(service.id(), Pick::Leader)).await;
+        }
     }
 
     /// What is known of the roles in a file.

@@ -22,16 +22,20 @@ pub(crate) fn prepare(outputs: &[String], root: &mut Root) {
     }
 }
 
-/// Copies an output to the host, and returns the number of its files. `machine` leads to the root
-/// that has them.
-pub(crate) fn export(output: &str, root: &Root, machine: &Path) -> Result<usize, Error> {
-    let real = real_path(output.as_ref());
-    let written = PathBuf::from_iter(machine.iter().chain(root.seen_path(&real).iter().skip(1)));
+/// The path at which this process finds an output. `machine` leads to the root that has it.
+pub(crate) fn locate(output: &str, root: &Root, machine: &Path) -> Option<PathBuf> {
+    let seen = root.seen_path(&real_path(output.as_ref()));
+    let written = PathBuf::from_iter(machine.iter().chain(seen.iter().skip(1)));
 
     // Seen from here, a link of the machine would lead to a file of the host.
-    if written.ancestors().take_while(|dir| *dir != machine).any(Path::is_symlink) {
-        return Ok(0);
-    }
+    let has_link = written.ancestors().take_while(|dir| *dir != machine).any(Path::is_symlink);
+    (!has_link).then_some(written)
+}
+
+/// Copies an output of a machine to the host, and returns the number of its files.
+pub(crate) fn export(output: &str, root: &Root, machine: &Path) -> Result<usize, Error> {
+    let Some(written) = locate(output, root, machine) else { return Ok(0) };
+    let real = real_path(output.as_ref());
 
     let entries = WalkDir::new(&written).into_iter().flatten();
     let files = Vec::from_iter(entries.filter(|entry| entry.file_type().is_file()));

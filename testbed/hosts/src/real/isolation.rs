@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 
+use checker::text::printable;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
@@ -19,7 +20,9 @@ use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, fstatfs};
 use root::{Entry, Mounts, RUN};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::path::Arg as _;
+use rustix::process::geteuid;
 use testbed::cluster::Endpoint;
+use walkdir::WalkDir;
 
 use crate::host::data::Listing;
 use crate::host::files::USER_VARIABLES;
@@ -29,6 +32,19 @@ const HOSTS: &str = "/etc/hosts";
 
 /// Variables that name directories which only the real machine has.
 const OF_HOST: [&str; 2] = ["TMPDIR", "XDG_RUNTIME_DIR"];
+
+/// Prints the first entry of some directories that the user can change, but does not wholly own.
+const FIND_FOREIGN_FILE: &str = r#"
+for dir; do
+    for file in "$dir"/* "$dir"/.[!.]*; do
+        [ -f "$file" ] || [ -d "$file" ] && [ -w "$file" ] || continue
+        [ -O "$file" ] && [ -G "$file" ] || [ -L "$file" ] || [ "$file" = "$dir/.git" ] && continue
+        exec printf %s "$file"
+    done
+done"#;
+
+const MISSES_RENAMES: &str = "programs cannot rename your directories here, since a container has \
+                              taken the listener of seccomp; use virtual time";
 
 /// The namespaces of a node, of a service, or of the clients.
 pub(super) struct Isolation {
@@ -121,6 +137,45 @@ impl Isolation {
         changed.iter().map(|name| Path::new("/").join(name)).collect()
     }
 
+    /// What the overlays may have refused to a program, with the remedy.
+    pub(super) fn interference(&self) -> Option<String> {
+        if !on_own_thread(renames::can_watch) {
+            return Some(MISSES_RENAMES.to_owned());
+        }
+
+        let file = self.foreign_file().ok().filter(|name| !name.is_empty())?;
+        Some(format!(
+            "a program may have tried in vain to change {}, which has another user or group than \
+             yours; use virtual time, or a copy that is yours",
+            printable(&file)
+        ))
+    }
+
+    /// A file that an overlay may have failed to copy, or else nothing.
+    ///
+    /// No tracer sees that failure. But an overlay first copies the directories above a file, so
+    /// the parent of such a file is in the private layer.
+    fn foreign_file(&self) -> io::Result<String> {
+        if geteuid().is_root() {
+            return Ok(String::new()); // Root has an id for everybody.
+        }
+
+        let layer = path_of(&self.layer).join(".");
+        let mut dirs = Vec::new();
+        for entry in WalkDir::new(&layer).into_iter().flatten() {
+            if entry.file_type().is_dir() {
+                dirs.extend(entry.path().strip_prefix(&layer).map(|dir| Path::new("/").join(dir)));
+            }
+        }
+        dirs.retain(|dir| self.entrance.is_in_overlay(dir));
+
+        // Out here, the files of all others would look like those of the user `nobody`.
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", FIND_FOREIGN_FILE, "sh"]).args(dirs).stdin(Stdio::piped());
+        self.entrance.admit(&mut command, "/".as_ref())?;
+        Ok(String::from_utf8_lossy(&command.output()?.stdout).into_owned())
+    }
+
     fn list_layer(&self) -> Listing {
         Listing::of(&path_of(&self.layer).join("."), |_| false)
     }
@@ -149,12 +204,18 @@ impl Entrance {
         Ok(())
     }
 
-    /// Brings a directory of an overlay into the private layer.
-    fn make_movable(self: &Arc<Self>, path: &Path) -> io::Result<()> {
+    /// Whether a path leads to a directory of one of the overlays.
+    fn is_in_overlay(&self, path: &Path) -> bool {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let dir =
-            rustix::fs::openat2(&self.root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?;
-        if path.starts_with(RUN) || fstatfs(dir)?.filesystem_type() != OVERLAYFS_SUPER_MAGIC {
+            rustix::fs::openat2(&self.root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT);
+        let kind = dir.ok().and_then(|dir| Some(fstatfs(dir).ok()?.filesystem_type()));
+        kind == Some(OVERLAYFS_SUPER_MAGIC) && !path.starts_with(RUN)
+    }
+
+    /// Brings a directory of an overlay into the private layer.
+    fn make_movable(self: &Arc<Self>, path: &Path) -> io::Result<()> {
+        if !self.is_in_overlay(path) {
             return Ok(());
         }
 

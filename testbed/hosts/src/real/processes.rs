@@ -59,11 +59,6 @@ impl Processes {
     /// of the clients.
     #[cfg(target_os = "linux")]
     pub(super) fn in_namespaces(layout: Arc<Layout>, seed: u64) -> Result<Self, Error> {
-        // Without a tracer, we would not notice if a program failed for this reason.
-        if let Some(file) = &layout.root().unchangeable {
-            return Err(Error::ForeignFiles(file.clone()));
-        }
-
         let scenario = layout.scenario();
         let mut disks = Vec::new();
         for host in layout.hosts().filter(|host| small_disk::is_filled(scenario, (*host).into())) {
@@ -180,6 +175,11 @@ impl Hosts for Processes {
     #[cfg(target_os = "linux")]
     fn changed_outside(&self, host: Endpoint) -> Vec<std::path::PathBuf> {
         self.isolation.get(&host).map(Isolation::changed_files).unwrap_or_default()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn interference(&self) -> Option<String> {
+        self.isolation.values().find_map(Isolation::interference)
     }
 
     #[cfg(target_os = "linux")]

@@ -181,7 +181,7 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.claims.append(&mut driver.exits);
     result.wire = driver.take_wire(machines.layout());
     result.has_contact = Some(result.wire.times_of_clients().next().is_some());
-    result.interference = driver.tracer.has_met_foreign_file().then_some(FOREIGN_FILE);
+    result.interference = driver.tracer.has_met_foreign_file().then(|| FOREIGN_FILE.to_owned());
     result.denied = driver.tracer.all_denied();
 
     for (host, place) in driver.tracer.crash_places() {

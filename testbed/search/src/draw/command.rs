@@ -21,6 +21,7 @@ use testbed::units::millis;
 use super::generator::Generator;
 use super::points::Strike;
 use super::{draw_crash_state, rollout, steps};
+use crate::pace::{self, DEPOSING, Failovers};
 use crate::repertoire::Repertoire;
 use crate::survey::{Baseline, Survey};
 use crate::victims;
@@ -31,8 +32,11 @@ const LENGTHS_MS: [u64; 6] = [20, 200, 1_000, 1_000, 3_000, 7_000];
 /// The longest workload that a file may state.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
 
-/// Time beyond twice its usual length in which a command meets faults, and does not yet hang.
+/// Time beyond twice its usual length in which a command meets faults.
 const SPARE_TIME: Duration = Duration::from_secs(60);
+
+/// Further virtual time in which it does not yet hang. It may wait for a worker that backs off.
+const BACK_OFF: Duration = Duration::from_secs(300);
 
 /// The least time of a rollout, so that each host is back before the next one stops.
 const ROLLOUT_MIN: Duration = Duration::from_secs(15);
@@ -65,13 +69,24 @@ pub(super) fn draw(
     let of_timeline =
         timeline.as_ref().and_then(|timeline| survey.of_templates.get(timeline.load()));
     let baseline = of_timeline.unwrap_or(&survey.of_command);
-    let time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
+    let mut time = Duration::from_secs(2 * baseline.length.as_secs()) + SPARE_TIME;
     if !repeats {
         scenario.workload.duration = time.min(DURATION_MAX);
     }
+
+    let deposition = deposition(&scenario, repertoire, baseline, &survey.failovers, seed);
+    if let Some(ScheduledFault { end: End::For(length), .. }) = deposition {
+        time += length;
+        scenario.workload.duration = (scenario.workload.duration + length).min(DURATION_MAX);
+    }
+
     // The last command of a template may wait for a recovery that the first run did not need.
     if timeline.is_none() {
-        scenario.workload.timeout.get_or_insert(time);
+        scenario.workload.timeout.get_or_insert(if baseline.is_real_time {
+            time
+        } else {
+            time + BACK_OFF
+        });
     }
 
     let kinds = repertoire.kinds(&scenario);
@@ -105,7 +120,10 @@ pub(super) fn draw(
             .filter(|kind| number == 0 && kinds.contains(kind))
             .unwrap_or_else(|| one_of(&kinds, rng));
 
-        let fault = fault(&scenario, repertoire, baseline, kind, rng);
+        let fault = match &deposition {
+            Some(deposition) if number == 0 => deposition.clone(),
+            _ => fault(&scenario, repertoire, baseline, kind, rng),
+        };
         if !scenario.faults.contains(&fault) {
             scenario.faults.push(fault);
         }
@@ -115,6 +133,41 @@ pub(super) fn draw(
 
     draw_crash_state(&mut scenario, rng);
     scenario
+}
+
+/// For two seeds in five, a fault that keeps a leader away until it is replaced.
+fn deposition(
+    scenario: &Scenario,
+    repertoire: &Repertoire,
+    baseline: &Baseline,
+    failovers: &Failovers,
+    seed: u64,
+) -> Option<ScheduledFault> {
+    let rng = &mut stream(seed, "deposition", 0);
+    let turn = (seed as usize / 5).checked_rem(failovers.len())?;
+    let (&hosts, &failover) = failovers.iter().nth(turn)?;
+
+    // A command may go on at a leader that is cut off, and end before the others notice. But it has
+    // to wait for the successor of one that is down.
+    let allowed = repertoire.kinds_at(scenario, hosts);
+    let kind = match seed % 5 {
+        1 => Some(FaultKind::Partition).filter(|kind| allowed.contains(kind))?,
+        4 => DEPOSING.into_iter().find(|kind| allowed.contains(kind))?,
+        _ => return None,
+    };
+    let leader = Group::from(pace::leader_of(hosts));
+    let fault = match kind {
+        FaultKind::Pause => Fault::Pause(leader),
+        FaultKind::Kill => Fault::Kill(leader),
+        _ if seed % 5 == 1 => Fault::Isolate { group: leader, from: Some(hosts.into()) },
+        _ => {
+            let others = victims::all(scenario).chain([Target::Clients]);
+            Fault::Isolate { group: leader, from: Some(Group(others.collect())) }
+        }
+    };
+
+    let strike = Strike { fault, point: point(baseline, Target::Clients, rng) };
+    Some(schedule(strike, millis(2 * failover).max(1_000), scenario, baseline, rng))
 }
 
 /// Adds the restarts of an upgrade, if there is one. They begin while the command runs.
@@ -184,11 +237,22 @@ fn fault(
 
     let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
     generator.disk_faults = repertoire.disk_faults_at(scenario, victim);
-    let duration = scenario.workload.duration;
     let fault = generator.fault(kind);
     let lasts_ms = if fault.is_instantaneous() { 0 } else { one_of(&LENGTHS_MS, rng) };
 
     let strike = Strike::at_victim(fault, victim, point(baseline, victim, rng), scenario, rng);
+    schedule(strike, lasts_ms, scenario, baseline, rng)
+}
+
+/// Lets a fault begin while the command runs.
+fn schedule(
+    strike: Strike,
+    lasts_ms: u64,
+    scenario: &Scenario,
+    baseline: &Baseline,
+    rng: &mut StdRng,
+) -> ScheduledFault {
+    let duration = scenario.workload.duration;
     let mut scheduled = strike.within(0..millis(duration), lasts_ms);
 
     // Real time has no points.

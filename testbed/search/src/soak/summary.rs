@@ -114,7 +114,11 @@ impl Tally {
         for (title, text) in self.coverage.rows(&self.faults) {
             row(title, text);
         }
-        row("leader", format!("{} seen", counted(self.leader_changes as usize, "change")));
+        let mut changes = format!("{} seen", counted(self.leader_changes as usize, "change"));
+        for (service, count) in &self.failovers_of_services {
+            changes += &format!(", and {count} in {service}");
+        }
+        row("leader", changes);
         if let Some(note) = self.cost.note(self.runs) {
             row("cost", note);
         }

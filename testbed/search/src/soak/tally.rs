@@ -8,6 +8,7 @@ use checker::{EventKind, NodeEvent};
 use serde::{Deserialize, Serialize};
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{ExpectedViolation, Judge, Outcome, SoakCounts, WorkloadRuns};
+use testbed::name::Name;
 use testbed::run::assertions::Assertions;
 use testbed::run::commands;
 use testbed::run::cost::CallCounts;
@@ -85,6 +86,8 @@ pub struct Tally {
     pub(super) coverage: Coverage,
     /// How often another node was seen to lead.
     pub leader_changes: u64,
+    /// The same for each service that the faults should make fail over.
+    pub(super) failovers_of_services: BTreeMap<Name, u64>,
     /// Whether a node was seen to write a file. `None` if no calls were seen, or if services may
     /// keep the data in place of the nodes.
     pub writes_files: Option<bool>,
@@ -216,6 +219,9 @@ impl Tally {
 
         self.coverage.add(&fired(&trial.plan.scenario, &result.events), &result.events);
         self.leader_changes += leader_changes(result);
+        for service in &result.failovers_of_services {
+            *self.failovers_of_services.entry(*service).or_default() += 1;
+        }
         if trial.plan.scenario.topology().services().next().is_none() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
             self.writes_files = self.writes_files.max(writes);
@@ -298,7 +304,8 @@ impl Tally {
             operations: self.operations.clone(),
             faults: self.faults.clone(),
             crash_points_missed: self.crash_points_missed,
-            lacks_failover: self.expects_failover && self.leader_changes == 0,
+            lacks_failover: (self.expects_failover && self.leader_changes == 0)
+                || self.failovers_of_services.values().any(|count| *count == 0),
         }
     }
 }

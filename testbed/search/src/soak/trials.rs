@@ -9,12 +9,14 @@ use std::sync::Arc;
 use testbed::error::Error;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{FaultKind, ScenarioFile, ScheduledFault, Target};
+use testbed::spec::scenario::{ScenarioFile, ScheduledFault, Target};
 
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
 use super::{Config, Control, Trial};
+use crate::pace;
 use crate::planner::Planner;
+use crate::survey::Survey;
 
 /// One in this many trials is a crash point, as long as some are left.
 const CRASH_POINT_ONE_IN: u64 = 4;
@@ -55,10 +57,17 @@ impl<'a> Trials<'a> {
             if let Some(survey) = planner.survey() {
                 tally.timeouts.extend(survey.timeouts.iter().map(|time| *time * planner.pace()));
                 tally.assumes_timeout |= survey.timeouts.is_empty() && scenario.command().is_none();
-                tally.expects_failover |= survey.knows_leaders && should_fail_over(planner);
+                for hosts in expected_failovers(planner, survey) {
+                    match hosts.service() {
+                        Some(service) => {
+                            _ = tally.failovers_of_services.entry(service).or_default()
+                        }
+                        None => tally.expects_failover = true,
+                    }
+                }
                 tally.coverage.expect(scenario);
             }
-            tally.failover = tally.failover.max(planner.failover());
+            tally.failover = tally.failover.max(planner.failovers().values().max().copied());
             tally.pace = tally.pace.max(planner.pace());
             if scenario.profile().is_built_in {
                 continue;
@@ -138,15 +147,18 @@ impl<'a> Trials<'a> {
     }
 }
 
-/// Whether the drawn faults take leaders away from a system that should replace them.
-fn should_fail_over(planner: &Planner<'_>) -> bool {
+/// The nodes and the services whose leaders the drawn faults should be seen to replace.
+fn expected_failovers(planner: &Planner<'_>, survey: &Survey) -> Vec<Target> {
     let scenario = &planner.file.scenario;
-    let kinds = planner.repertoire.kinds_at(scenario, Target::ALL);
-    [FaultKind::Partition, FaultKind::Pause, FaultKind::Kill]
-        .iter()
-        .any(|kind| kinds.contains(kind))
-        && planner.repertoire.limits.at_steps.is_none()
-        && (planner.failover().is_some() || scenario.can_lose() > 0)
+    let shows_leader = survey.knows_leaders || scenario.variant().always_shows_leader();
+
+    let mut expected = Vec::from_iter(planner.failovers().keys().copied());
+    expected.extend((scenario.can_lose() > 0).then_some(Target::ALL));
+    expected.retain(|hosts| {
+        (shows_leader || !hosts.is_node())
+            && pace::can_depose(scenario, &planner.repertoire, *hosts)
+    });
+    expected
 }
 
 impl Lane<'_> {

@@ -19,6 +19,8 @@ const EFFECTS_LAST: Duration = Duration::from_secs(2);
 pub struct Baseline {
     /// The time that it takes.
     pub(crate) length: Duration,
+    /// Whether that time is real.
+    pub(crate) is_real_time: bool,
     /// The requests between the machines meanwhile, if the system is an application.
     pub(crate) steps: Vec<Step>,
     /// For the command, the nodes and each service: the kinds of their calls while the system is in
@@ -63,7 +65,8 @@ fn baseline(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Baseline {
     };
 
     let steps = super::steps::find(scenario, &result.wire, &(Duration::ZERO..length));
-    let mut baseline = Baseline { length, steps, ..Baseline::default() };
+    let mut baseline =
+        Baseline { length, is_real_time: backend.is_real_time(), steps, ..Baseline::default() };
     let mut of_call: BTreeMap<(Target, Call), u32> = BTreeMap::new();
     let mut of_kind: BTreeMap<(Target, &CallKind), u32> = BTreeMap::new();
     for made in &result.calls.made {

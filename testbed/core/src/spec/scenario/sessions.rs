@@ -42,6 +42,11 @@ impl Sessions {
         self.first_node + session % self.serving_nodes
     }
 
+    /// The same for a process of the history.
+    pub(crate) fn node_of_process(self, process: u64) -> u64 {
+        self.node_of(process % self.count())
+    }
+
     /// Whether a process of the history is a client of the workload, and not of the final checks.
     #[must_use]
     pub fn is_of_workload(self, process: u64) -> bool {

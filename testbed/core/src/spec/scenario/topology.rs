@@ -453,6 +453,14 @@ impl<'a> Part<'a> {
         self.hosts[0].service().map_or(PartId::Kind(self.name), PartId::Service)
     }
 
+    /// Whether it is a service whose members choose a leader.
+    #[must_use]
+    pub fn elects_leader(&self) -> bool {
+        self.included().is_some_and(|inner| {
+            inner.variant.has_leader() && self.hosts.len() > inner.shards().into()
+        })
+    }
+
     /// The services that must be ready before this service starts.
     #[must_use]
     pub fn dependencies(&self) -> Vec<Name> {

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use checker::text::printable;
 use roxmltree::{Document, Node};
 use testbed::cluster::{Endpoint, TestCase, TestStatus};
-use testbed::paths::real_path;
 use walkdir::WalkDir;
 
-use crate::host::Hosts;
+use crate::host::{Hosts, outputs};
 
 /// A larger report is not read.
 const BYTES_MAX: u64 = 64 << 20;
@@ -51,8 +50,7 @@ impl Reports {
         let layout = hosts.layout();
         if let Some(machine) = hosts.root_of(Endpoint::Clients) {
             for output in &layout.scenario().sut.outputs {
-                let seen = layout.root().seen_path(&real_path(output.as_ref()));
-                self.0.push(machine.iter().chain(seen.iter().skip(1)).collect());
+                self.0.extend(outputs::locate(output, layout.root(), &machine));
             }
         }
         self

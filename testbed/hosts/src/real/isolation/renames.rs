@@ -19,6 +19,8 @@ use std::thread;
 
 use nix::errno::Errno;
 use nix::libc::{self, seccomp_notif, seccomp_notif_resp, sock_filter, sock_fprog};
+use procfs_core::FromRead as _;
+use procfs_core::process::Status;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 use rustix::net::{
@@ -56,6 +58,11 @@ pub(super) fn watch(
 
     let serve = move || receive(&parent).map(|listener| serve(&listener, prepare));
     thread::Builder::new().spawn(serve).map(drop)
+}
+
+/// Whether [`watch`] has any effect. The calling thread cannot rename files afterwards.
+pub(super) fn can_watch() -> bool {
+    rustix::thread::set_no_new_privs(true).is_ok() && listen(&filter()).is_ok()
 }
 
 /// The filter, in classic BPF. The crate `seccompiler` has no action for a listener.
@@ -139,7 +146,7 @@ fn serve(listener: &OwnedFd, prepare: impl Fn(&Path)) {
 
 /// The absolute path that a call is about to rename.
 fn old_path(call: &seccomp_notif) -> Option<PathBuf> {
-    let process = PathBuf::from(format!("/proc/{}", call.pid));
+    let process = thread_in_proc(call.pid)?;
     let (base, address) = match call.data.args {
         [address, ..] if OLD_CALLS.contains(&call.data.nr.into()) => ("cwd".to_owned(), address),
         [dir, address, ..] if dir as RawFd == libc::AT_FDCWD => ("cwd".to_owned(), address),
@@ -152,4 +159,21 @@ fn old_path(call: &seccomp_notif) -> Option<PathBuf> {
 
     let path = fs::read_link(process.join(base)).ok()?.join(OsStr::from_bytes(name.to_bytes()));
     Some(path.components().collect())
+}
+
+/// The directory of a thread in `/proc`. In a container, that may have the ids of an outer
+/// namespace.
+fn thread_in_proc(id: u32) -> Option<PathBuf> {
+    if fs::read_link("/proc/self").ok()? == Path::new(&std::process::id().to_string()) {
+        return Some(format!("/proc/{id}").into());
+    }
+
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+    let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
+    let inner_id = |thread: &Path| Status::from_file(thread.join("status")).ok()?.nspid?.pop();
+
+    let own = namespace("/proc/self".as_ref());
+    let processes = entries("/proc".as_ref()).filter(|process| namespace(&process.path()) == own);
+    let threads = processes.flat_map(|process| entries(&process.path().join("task")));
+    threads.map(|thread| thread.path()).find(|thread| inner_id(thread) == Some(id.cast_signed()))
 }
