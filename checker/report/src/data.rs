@@ -23,6 +23,8 @@ use checker::history::EventKind;
 pub(crate) struct PageData<'a> {
     clock: Clock,
     end: u64,
+    /// The end of the workload and of its faults. A long wait for the system may follow.
+    healed: Option<u64>,
     clients: Vec<String>,
     nodes: &'a [NodeLane],
     overlaps: Vec<Overlap>,
@@ -112,6 +114,7 @@ impl<'a> PageData<'a> {
     ) -> Self {
         let lanes = Lanes::new(&run.operations);
         let end = run.end();
+        let healed = run.events.iter().find(|event| event.kind.has_name("healed"));
 
         let mut texts = Texts::default();
         let mut operations = Columns::default();
@@ -123,6 +126,7 @@ impl<'a> PageData<'a> {
         Self {
             clock: run.clock,
             end,
+            healed: healed.map(|event| run.clock.of_node(event)),
             clients: lanes.names,
             nodes,
             overlaps: overlaps(run, nodes),

@@ -50,7 +50,7 @@ use std::time::Duration;
 
 use checker::outcome::Data;
 use checker::registry::Entry;
-use checker::{Level, ModelName};
+use checker::{Evidence, History, Level, ModelName};
 use clap::builder::{PossibleValue, TypedValueParser, ValueParserFactory};
 use rand::rngs::StdRng;
 
@@ -160,6 +160,11 @@ trait Definition: Send + Sync {
 
     /// Its own checks, in the order in which they are reported.
     fn checks(&self, claims: &Claims) -> Vec<Checker>;
+
+    /// Shows that something was still withheld after a deadline, if it has no [`data`](Self::data).
+    fn late_answer(&self, _history: &History, _recovery: check::Recovery) -> Option<Evidence> {
+        None
+    }
 
     /// The explanations of those of its checks that the checker does not have.
     fn explanations(&self) -> &'static [Entry] {
@@ -379,6 +384,15 @@ impl WorkloadKind {
 /// What a workload sends and checks. These have an answer for a command, too, so that their callers
 /// need not ask for the kind of load.
 impl WorkloadKind {
+    /// Shows that the system has answered, but has withheld something beyond a deadline.
+    pub(crate) fn late_answer(
+        &self,
+        history: &History,
+        recovery: check::Recovery,
+    ) -> Option<Evidence> {
+        self.definition()?.late_answer(history, recovery)
+    }
+
     /// The requests that a client may get, with their replies. Beside a command, a client only uses
     /// a register to find out when the cluster is ready.
     #[must_use]

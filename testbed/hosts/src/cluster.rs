@@ -40,7 +40,7 @@ use testbed::cluster::{
     RunningCommand, Unsupported,
 };
 use testbed::problem::listed;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Symptom};
 use testbed::spec::scenario::{DiskFault, Fault, Parameters, Target};
 use testbed::spec::system::Serves;
 use testbed::workload::Client;
@@ -64,6 +64,9 @@ use crate::host::{Hardware, Hosts};
 
 /// Poll interval for processes that exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for which a run goes on after a crash that is listed as known.
+const AFTER_KNOWN_CRASH: Duration = Duration::from_secs(2);
 
 /// A cluster of real servers, in real or virtual time. The fields are dropped in this order.
 pub(crate) struct ServerCluster {
@@ -181,7 +184,7 @@ impl ServerCluster {
     async fn broken(&self) -> Failure {
         let end_of_workload = Instant::now() + self.layout.scenario().workload.duration;
         loop {
-            if let Some(failure) = self.check_hosts().await {
+            if let Some(failure) = self.check_hosts().await.into_iter().next() {
                 return failure;
             }
 
@@ -196,7 +199,9 @@ impl ServerCluster {
     }
 
     /// Looks for hosts that have exited without a fault.
-    async fn check_hosts(&self) -> Option<Failure> {
+    async fn check_hosts(&self) -> Vec<Failure> {
+        let mut failures = Vec::new();
+
         // A fault may begin or end while the states are read, so both moments count.
         let faulty_before = self.state().faulty.clone();
         for (host, state) in self.call(|hosts| hosts.states()).await {
@@ -207,14 +212,26 @@ impl ServerCluster {
 
             if state.lacks_program && self.layout.has_changed(host) {
                 let what = format!("{host} cannot run the program of its new parameters: {why}");
-                return Some(Failure::Broken { what });
-            }
-            if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
+                failures.push(Failure::Broken { what });
+            } else if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
                 let why = why + &diagnosis::of_exited(&*self.hosts, host);
-                return Some(Failure::NodeStopped { node: host, why });
+                failures.push(Failure::NodeStopped { node: host, why });
             }
         }
-        None
+        failures
+    }
+
+    /// The other crashes that a known one would hide by ending the run, such as those of the nodes
+    /// that have restarted with it.
+    async fn crashes_beside(&self, first: &Failure) -> Vec<Failure> {
+        if !Symptom::Failed(first.clone()).is_known(self.layout.scenario()) {
+            return Vec::new();
+        }
+
+        sleep(AFTER_KNOWN_CRASH).await;
+        let mut others = self.check_hosts().await;
+        others.retain(|other| other.name() != first.name());
+        others
     }
 
     /// Raises the alarm if an observer has exited, or an event is invalid.

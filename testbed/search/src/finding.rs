@@ -163,6 +163,9 @@ pub struct Test {
     /// The ids of the cases of a command's test that have failed, if its runner has named them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_cases: Vec<String>,
+    /// Whether that runner has written a JUnit report, which a fixed run must then do, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_report: bool,
 }
 
 impl Test {

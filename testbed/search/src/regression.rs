@@ -202,8 +202,10 @@ impl Regression<'_> {
             return (!own.is_empty()).then(|| own.iter().any(has_passed));
         }
 
-        let is_listed = reported.iter().any(|case| case.status != TestStatus::Failed);
-        let is_mended = |id: &String| own.iter().filter(|case| case.id == *id).any(has_passed);
+        let is_listed =
+            test.has_report || reported.iter().any(|case| case.status != TestStatus::Failed);
+        let is_mended =
+            |id: &String| reported.iter().any(|case| case.id == *id && has_passed(&case));
         is_listed.then(|| test.failed_cases.iter().all(is_mended))
     }
 

@@ -1,5 +1,7 @@
 //! The names of places in the code of a process, from the symbol tables of its files.
 
+mod unwind;
+
 use std::fmt;
 use std::fs::File;
 
@@ -10,10 +12,34 @@ use elf::symbol::SymbolTable;
 use elf::{ElfStream, abi};
 use nix::unistd::Pid;
 
+pub(crate) use self::unwind::place_of_crash;
 use crate::mapping::Mapping;
 use crate::sys;
 
 type Elf = ElfStream<LittleEndian, File>;
+
+/// An address of code in its file.
+struct Code {
+    elf: Elf,
+    /// The name of the file, without its directory.
+    file: String,
+    /// The address that the linker has given to it.
+    address: u64,
+}
+
+impl Code {
+    fn at(thread: Pid, address: u64) -> Option<Self> {
+        let mappings = Mapping::all(thread);
+        let mapping = mappings.iter().find(|mapping| mapping.addresses.contains(&address))?;
+        let file = mapping.path.file_name()?.to_string_lossy().into_owned();
+        let resolved = sys::resolve(thread, &mapping.path, 0)?;
+        let elf = Elf::open_stream(File::open(sys::path_of(&resolved)).ok()?).ok()?;
+
+        let offset = mapping.part_at(&(address..address + 1))?.start;
+        let address = linked_address(&elf, offset)?;
+        Some(Self { elf, file, address })
+    }
+}
 
 /// What is known of an address of code. It is shown with its preposition.
 pub(crate) enum Location {
@@ -36,14 +62,7 @@ impl Location {
     }
 
     fn in_file(thread: Pid, address: u64) -> Option<Self> {
-        let mappings = Mapping::all(thread);
-        let mapping = mappings.iter().find(|mapping| mapping.addresses.contains(&address))?;
-        let file = mapping.path.file_name()?.to_string_lossy().into_owned();
-        let resolved = sys::resolve(thread, &mapping.path, 0)?;
-        let mut elf = Elf::open_stream(File::open(sys::path_of(&resolved)).ok()?).ok()?;
-
-        let offset = mapping.part_at(&(address..address + 1))?.start;
-        let address = linked_address(&elf, offset)?;
+        let Code { mut elf, file, address } = Code::at(thread, address)?;
         let function = function_at(elf.symbol_table().ok()?, address)
             .or_else(|| function_at(elf.dynamic_symbol_table().ok()?, address));
         Some(match function {

@@ -2,6 +2,8 @@
 
 const tip = document.getElementById("tip");
 const SHORTEST_VIEW = run.clock.is_time ? 100 : 5;
+// A shorter run is always shown whole at first, in nanoseconds.
+const LONG_RUN = 60e9;
 
 // The charts of a long run follow when the view rests.
 const CHART_DELAY = operationCount > 20000 ? 150 : 0;
@@ -283,6 +285,9 @@ new ResizeObserver(redraw).observe(lanesCanvas.parentElement);
 // Without nodes and faults, the whole of a long run shows little.
 if (marked.finding && operationCount > 100 && run.nodes.length + run.faults.length === 0) {
   showFinding(marked.finding);
+} else if (run.healed && run.end > Math.max(4 * run.healed, LONG_RUN)) {
+  // The wait for missing data would squeeze all else into a corner.
+  show(0, 1.5 * run.healed);
 } else {
   show(0, END);
 }

@@ -13,7 +13,7 @@ use testbed::workload::templates::Templates;
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct CommandFlags {
     /// Count the command after -- as hanging after this time [default: 10m; in `random` on a
-    /// system, 1m more than twice its time without faults]
+    /// system, 6m more than twice its time without faults]
     #[arg(long, value_name = "LENGTH")]
     pub(super) timeout: Option<HumanDuration>,
     /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments

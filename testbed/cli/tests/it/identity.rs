@@ -23,9 +23,12 @@ fn silent_crashes_are_told_apart_by_their_instructions() {
     let site = Site::new();
     site.write(
         "db.c",
-        "#include <unistd.h>
+        "#include <stdlib.h>
+         #include <unistd.h>
          int main(int count, char **words) {
              usleep(500000);
+             if (*words[1] == '3') abort();
+             if (*words[1] == '4') abort();
              if (*words[1] == '1') *(volatile int *) 0 = 1; else *(volatile char *) 8 = 2;
          }",
     );
@@ -34,13 +37,13 @@ fn silent_crashes_are_told_apart_by_their_instructions() {
         "db.toml",
         "nodes = 1\nparameters.bug = 1\nprobe.ready = 'true'\nprocess = [{ run = 'exec ./db {bug}' }]",
     );
-    for bug in [1, 2] {
+    for bug in 1..=4 {
         site.write(&format!("{bug}.toml"), &format!("name = 'x'\ncluster.bug = {bug}"));
     }
 
-    site.line("soak 1.toml 2.toml -s db.toml --start 1 --runs 4 -j 1 -- sleep 2")
+    site.line("soak 1.toml 2.toml 3.toml 4.toml -s db.toml --start 1 --runs 8 -j 1 -- sleep 2")
         .fails(&["node_stopped"], &[]);
-    assert_eq!(found(&site).len(), 2, "{:?}", found(&site));
+    assert_eq!(found(&site).len(), 4, "{:?}", found(&site));
 }
 
 #[test]
@@ -55,6 +58,24 @@ fn known_loss_does_not_hide_a_stuck_worker() {
     run("loses-jobs").assert(0, &["KNOWN FAILURE"]);
     run("worker-hangs").fails(&["answers_again", "no_lost_write", "set"], &["stuck"]);
     run("backs-off").assert(0, &["late: "]);
+}
+
+/// Regression: both runs ended as known failures.
+#[test]
+#[ignore = "needs virtual time"]
+fn known_crash_or_test_hides_no_other_of_its_run() {
+    let site = Site::new();
+    site.write(
+        "db.toml",
+        "nodes = 2\nknown_failures = ['old']\nprobe.ready = 'true'\nprocess = [{ run = 'sh db {id}' }]",
+    );
+    site.write("db", "sleep $1; [ $1 = 1 ] && echo old || echo new; exit 1");
+    site.line("run no-faults --seed 1 -s db.toml -- sleep 9").fails(&["node_stopped"], &["new"]);
+
+    site.write("known.toml", "name = 'x'\nknown_failures = ['total fails']");
+    site.write("suite", "echo not ok 1 - total; exit $1");
+    site.line("run known.toml --seed 1 -- sh suite 1").assert(0, &[]);
+    site.line("run known.toml --seed 1 -- sh suite 7").fails(&["exit_code"], &[]);
 }
 
 /// Regression: skipping the test counted as a fix.
@@ -75,6 +96,24 @@ fn finding_passes_only_if_its_test_has_run() {
     let blind = site.line("run bug");
     blind.assert(0, &["not known"]);
     assert!(!blind.text.contains('%'), "{}", blind.text);
+}
+
+/// Regression: tests of one name were one test, and a lost report counted as a fix.
+#[test]
+#[ignore = "needs virtual time"]
+fn test_of_a_report_is_known_by_its_module() {
+    let site = Site::new();
+    let case =
+        |module| format!("<testcase classname='{module}' name='total'><failure/></testcase>");
+    site.write("report", &format!("<testsuite>{}{}</testsuite>", case("a"), case("b")));
+    site.write("suite", "cp report $SPLITBRAIN_JUNIT; exit 1");
+    site.write("known.toml", "name = 'x'\nknown_failures = ['a::total fails']");
+
+    site.line("soak known.toml --runs 1 -- sh suite").fails(&["exit_code"], &[]);
+    assert_eq!(found(&site), ["b::total fails"]);
+
+    site.write("suite", "exit 0");
+    site.line("run runs/soak").assert(3, &[]);
 }
 
 #[test]

@@ -31,11 +31,11 @@ if len(sys.argv) == 2:
         link.sendto(perform(json.loads(line)).encode(), sender)
 
 link.settimeout(0.2)
-if FLAW == "client-is-alone":
+if FLAW in ("client-is-alone", "client-only-pings"):
     os.chdir("/tmp")
 for line in sys.stdin:
     if FLAW != "client-is-alone":
-        link.sendto(line.encode(), (sys.argv[1], 8000))
+        link.sendto(b'{"type": "ping"}' if "pings" in FLAW else line.encode(), (sys.argv[1], 8000))
     try:
         print(perform(json.loads(line)) if "client" in FLAW else link.recv(4096).decode())
     except TimeoutError:

@@ -34,6 +34,8 @@ pub struct TestCase {
     pub id: String,
     /// How it has ended.
     pub status: TestStatus,
+    /// Whether it is from a JUnit report. Unlike some outputs, that lists the passed tests, too.
+    pub is_of_report: bool,
     /// Why it has failed, if the report says so.
     pub message: String,
 }

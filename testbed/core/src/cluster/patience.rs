@@ -16,6 +16,10 @@ use crate::workload::settings::RECOVERY_TIMEOUT;
 /// [`Goal::Estimate`].
 pub const BRIEF_WAIT: Duration = Duration::from_secs(60);
 
+/// How far the wall clocks are set forward before data is called lost, and the event that says so.
+pub(crate) const SKIPPED_TIME: Duration = Duration::from_hours(6);
+pub(crate) const CLOCKS_SKIPPED: &str = "clocks_set_forward";
+
 /// Time for which attempts follow each other closely.
 const EAGER_FOR: Duration = Duration::from_secs(10);
 
@@ -82,6 +86,11 @@ impl Wait<'_> {
 
     pub(crate) fn is_half_over(&self) -> bool {
         Instant::now() + self.began.elapsed() >= self.give_up_at
+    }
+
+    /// Goes on for this time from now.
+    pub(crate) fn extend(&mut self, time: Duration) {
+        self.give_up_at = Instant::now() + time;
     }
 
     /// Sleeps until the next attempt.

@@ -25,9 +25,9 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use self::output::Output;
+use self::output::{FailedTest, Output};
 use super::effect;
-use super::result::Failure;
+use super::result::{Failure, Symptom};
 use crate::cluster::record::{ClientId, RunRecorder};
 use crate::cluster::{Cluster, RunningCommand, TestCase, TestStatus};
 use crate::nemesis::{FaultResult, Nemesis};
@@ -44,6 +44,9 @@ const LEAD_IN: Duration = Duration::from_millis(1);
 
 /// Maximum number of characters of a command in a message.
 const SHOWN_CHARS_MAX: usize = 80;
+
+/// The exit codes by which runners say that tests have failed: most, CTest, nextest and Rust's own.
+const OF_FAILED_TESTS: [i32; 4] = [1, 8, 100, 101];
 
 /// The commands of one run. Several may run at once, each in a session of its own.
 pub(super) struct Commands<'a> {
@@ -165,7 +168,8 @@ impl<'a> Commands<'a> {
         // Time that a fault has cost is no sign of a hang.
         if status.is_err() && self.has_met_fault() {
             self.end_faults().await;
-            status = timeout(self.timeout(), command.wait()).await;
+            let recovery = self.scenario.workload.recovery_timeout.unwrap_or_default();
+            status = timeout(self.timeout().max(recovery), command.wait()).await;
         }
         status.map_or(End::Hangs, End::Exited)
     }
@@ -255,7 +259,15 @@ impl<'a> Commands<'a> {
         let junit = command.junit();
         let tests = junit.as_ref().map_or_else(|| output.failed_tests(), |all| output.explain(all));
         self.tests.lock().extend(junit.unwrap_or_else(|| output.listed_tests()));
-        if tests.is_empty() {
+
+        // A known test must not hide a panic or an abort of the runner.
+        let is_known = |test: &FailedTest| {
+            let failure = Failure::CommandFailed { test: test.name.clone(), what: String::new() };
+            Symptom::Failed(failure).is_known(self.scenario)
+        };
+        let is_explained =
+            status.code().is_some_and(|code| !tests.is_empty() && OF_FAILED_TESTS.contains(&code));
+        if !is_explained && tests.iter().all(is_known) {
             let what = format!("{shown} {how}{}", output.end());
             failures.push(Failure::CommandFailed { test: file_name(&words[0]), what });
         }

@@ -7,26 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
-use checker::text::seconds;
 use checker::{Event, EventKind, Evidence, Guarantee, History, Operation, Verdict};
 
 use super::result::{RunResult, SeedReport};
-use super::statistics::only_reads;
+use super::statistics::has_only_reads;
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
-use crate::workload::check::end_of;
+use crate::workload::check::{Recovery, end_of};
 use crate::workload::{Check, Function};
-
-/// Number of failures in a row that show an outage. Fewer may only have found dead connections.
-const FAILURES_MIN: usize = 3;
-
-/// The time that a system has for its recovery, in nanoseconds of the run.
-#[derive(Clone, Copy)]
-struct Recovery {
-    healed_at: u64,
-    due_at: u64,
-}
 
 /// Violates `answers_again` if the system has recovered, but too late.
 pub(super) fn check(
@@ -37,14 +26,18 @@ pub(super) fn check(
 ) {
     let Some(timeout) = scenario.workload.recovery_timeout else { return };
     let Some(healed_at) = FaultPeriods::of(&result.events).end() else { return };
+    if scenario.command().is_some() && scenario.variant().recovery_timeout().is_some() {
+        let note = "recovery_timeout is not checked, since only the command sees its requests";
+        return report.notes.push(note.to_owned());
+    }
+
     let due_at = healed_at + nanoseconds(timeout + scenario.variant().settle_time());
     let recovery = Recovery { healed_at, due_at };
 
-    // Data that never comes is lost, and `convergence` is a deadline of its own.
+    // Data that never comes is lost, which says more.
     let is_data_due = report.verdict(Guarantee::NoLostWrite).is_some_and(Verdict::holds)
         && scenario.promises().expected(Guarantee::NoLostWrite) == Expectation::Holds
-        && scenario.promises().may_be_stale()
-        && !scenario.workload.kind.is_eventual();
+        && scenario.promises().may_be_stale();
     let data = if is_data_due { scenario.workload.kind.data() } else { Data::Nothing };
 
     for (check, verdict) in &mut report.verdicts {
@@ -53,6 +46,7 @@ pub(super) fn check(
             && let Some(mut evidence) = recovery
                 .outage(scenario, history)
                 .or_else(|| recovery.late_data(data, &result.history, history))
+                .or_else(|| scenario.workload.kind.late_answer(history, recovery))
         {
             evidence.kind = Some("late".to_owned());
             evidence.why += &format!(", but recovery_timeout is {}", HumanDuration(timeout));
@@ -62,24 +56,49 @@ pub(super) fn check(
 }
 
 impl Recovery {
-    /// Finds out whether the first write after the faults has succeeded too late.
+    /// Finds a function that has got its first answer after the faults too late.
     fn outage(self, scenario: &Scenario, history: &History) -> Option<Evidence> {
-        let writes = history.operations().iter().filter(|operation| {
-            end_of(operation) > self.healed_at && !only_reads(scenario, operation)
-        });
-        let served = writes.clone().filter(|write| write.is_ok() || write.refusal().is_some());
-        let first = served.min_by_key(|write| end_of(write))?;
+        let mut by_function: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
+        for call in history.operations().iter().filter(|call| end_of(call) > self.healed_at) {
+            // A transaction that only reads says nothing about those that write.
+            if call.f() != Function::TXN.name() || !has_only_reads(call.input()) {
+                by_function.entry(function_of(call)).or_default().push(call);
+            }
+        }
 
-        // Followers may refuse writes, so only failures at the node that has taken this one count.
-        let node_of = |write: &Operation| scenario.sessions().node_of_process(write.process());
-        let failed = Vec::from_iter(
-            writes
-                .filter(|write| end_of(write) < end_of(first) && node_of(write) == node_of(first)),
-        );
-        let last = failed.last().filter(|last| last.invocation().time > self.due_at)?;
+        by_function.into_iter().find_map(|(function, calls)| {
+            let last = self.last_failure(scenario, calls)?;
+            let why = format!("{function} still failed {}", self.after_faults(last));
+            Some(history.evidence(why, [last]))
+        })
+    }
 
-        let why = format!("writes still failed {}", self.after_faults(last));
-        (failed.len() >= FAILURES_MIN).then(|| history.evidence(why, [*last, first]))
+    /// The last of the failures with which some calls begin, if they go on beyond the deadline.
+    fn last_failure<'h>(
+        self,
+        scenario: &Scenario,
+        mut calls: Vec<&'h Operation>,
+    ) -> Option<&'h Operation> {
+        // A function of the user may be right to fail.
+        let may_fail = scenario.workload.kind.is_custom();
+        let is_answered = |call: &&Operation| {
+            call.is_ok() || call.refusal().is_some() || (may_fail && call.is_failed())
+        };
+        calls.sort_by_key(|call| end_of(call));
+        let (failed, rest) =
+            calls.split_at(calls.iter().position(is_answered).unwrap_or(calls.len()));
+
+        let node_of = |call: &Operation| scenario.sessions().node_of_process(call.process());
+        let at_node =
+            |node| self.overdue(failed.iter().copied().filter(|call| node_of(call) == node));
+
+        // Followers may refuse, so it takes the node that has answered in the end, or else all.
+        if let Some(answer) = rest.first() {
+            return at_node(node_of(answer));
+        }
+        let topology = scenario.topology();
+        let serving = topology.nodes().take(topology.serving_nodes().into());
+        serving.map(at_node).collect::<Option<Vec<_>>>()?.pop()
     }
 
     /// Finds out whether a read after the deadline lacks a write from the time of the faults.
@@ -88,7 +107,7 @@ impl Recovery {
         let mut seen = BTreeSet::new();
         let mut reads = Vec::from_iter(history.operations());
         reads.retain(|read| {
-            read.f() == Function::READ.name()
+            function_of(read) == Function::READ.name()
                 && read.is_ok()
                 && read.invocation().time > self.due_at
                 && seen.insert((read.node(), history.key(read)))
@@ -115,12 +134,12 @@ impl Recovery {
         let Verdict::Violated(loss) = outcome::no_lost_write(data, &edited, &[]).ok()? else {
             return None;
         };
-        let why = format!("{}: {}", self.after_faults(reads.first()?), loss.why);
+        let why = format!("data was still missing {}", self.after_faults(reads.first()?));
         let witnesses = loss.positions().filter_map(|position| history.invoked_at(position));
         Some(history.evidence(why, witnesses.map(|(_, operation)| operation)))
     }
+}
 
-    fn after_faults(self, operation: &Operation) -> String {
-        format!("{} after the last fault", seconds(operation.invocation().time - self.healed_at))
-    }
+fn function_of(call: &Operation) -> &str {
+    call.f().trim_start_matches("final-")
 }

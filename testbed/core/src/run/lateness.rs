@@ -5,6 +5,7 @@ use std::time::Duration;
 use checker::Verdict;
 
 use super::result::{RunResult, SeedReport, Shortfall};
+use crate::cluster::patience::{CLOCKS_SKIPPED, SKIPPED_TIME};
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::Scenario;
 use crate::units::HumanDuration;
@@ -14,7 +15,7 @@ const NOTABLE: Duration = Duration::from_secs(5);
 
 /// Says why data is missing, or withdraws the accusation if the run cannot tell.
 pub(super) fn qualify_losses(result: &RunResult, report: &mut SeedReport) {
-    for (_, verdict) in report.verdicts.iter_mut().filter(|(check, _)| check.is_of_losses()) {
+    for (_, verdict) in report.verdicts.iter_mut().filter(|(check, _)| check.may_be_late()) {
         let Verdict::Violated(evidence) = verdict else { continue };
         if evidence.kind.is_some() {
             continue; // Such as a duplicate.
@@ -61,7 +62,16 @@ pub(super) fn note_wait(
              recovery_timeout"
         ));
     } else if !was_in_vain && report.failures.is_empty() {
-        report.late = Some(time.0);
-        report.notes.push(format!("late: the system has recovered only {time} after {since}"));
+        let (late, when) = if result.events.iter().any(|event| event.kind.has_name(CLOCKS_SKIPPED))
+        {
+            (
+                SKIPPED_TIME,
+                format!("once its clocks were set {} forward", HumanDuration(SKIPPED_TIME)),
+            )
+        } else {
+            (time.0, format!("{time} after {since}"))
+        };
+        report.late = Some(late);
+        report.notes.push(format!("late: the system has recovered only {when}"));
     }
 }

@@ -13,7 +13,7 @@ use super::statistics::only_reads;
 use crate::cluster::Endpoint;
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Fault, Scenario};
-use crate::units::nanoseconds;
+use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::check::end_of;
 
 pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]) -> Verdict {
@@ -39,10 +39,11 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
         {
             let why = format!(
                 "{} could reach each other, but took no write from {} to {}, which is longer than \
-                 availability_timeout",
+                 availability_timeout ({}); if a failover may take that long, raise it",
                 listed(majority.iter().map(|node| Endpoint::Node(*node).to_string())),
                 seconds(since),
-                seconds(end_of(last))
+                seconds(end_of(last)),
+                HumanDuration(scenario.workload.availability_timeout)
             );
             return Verdict::Violated(history.evidence(why, [last]));
         }

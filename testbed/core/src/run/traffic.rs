@@ -1,14 +1,18 @@
 //! Whether enough operations have succeeded for a run to show anything.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checker::{Event, EventKind, NodeEvent};
+use checker::{Event, EventKind, Guarantee, History, NodeEvent, Verdict};
 
 use super::result::{Failure, RunResult, SeedReport};
+use super::statistics::only_reads;
 use crate::cluster::record::Counts;
-use crate::spec::scenario::Scenario;
+use crate::fault_event::FaultEvent;
+use crate::spec::scenario::{Call, FaultKind, Scenario};
 use crate::spec::system::Source;
 use crate::units::nanoseconds;
+use crate::workload::check::end_of;
 use crate::workload::limits::PROGRESS;
 use crate::workload::settings::Setting;
 
@@ -67,6 +71,10 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
             "the client has sent nothing to the system, so no fault can reach its data; let it \
              ask the server at {ip}"
         }
+        (None, _) if may_keep_data && survives_unwritten(scenario, result, report) => {
+            "all data has survived a power loss, although no server has written a file; let the \
+             servers keep it, and not the client"
+        }
         _ => return,
     };
 
@@ -78,6 +86,31 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
     } else {
         report.failures.push(Failure::OutOfReach { what: why.to_owned() });
     }
+}
+
+/// Whether writes have outlasted a power loss of all servers, none of which had used its disk.
+fn survives_unwritten(scenario: &Scenario, result: &RunResult, report: &SeedReport) -> bool {
+    let hosts = scenario.topology().hosts().count();
+    let Some(loss) = result.events.iter().filter_map(FaultEvent::beginning).find(|event| {
+        scenario.faults[event.index].fault.kind() == FaultKind::PowerLoss
+            && BTreeSet::from_iter(event.nodes()).len() == hosts
+    }) else {
+        return false;
+    };
+
+    // At first, servers may still be setting up their files.
+    let period = loss.time / 2..=loss.time;
+    let has_data = History::from_events(&result.history).is_ok_and(|history| {
+        let mut writes = history.operations().iter().filter(|call| !only_reads(scenario, call));
+        writes.any(|write| {
+            write.is_ok() && period.contains(&write.invocation().time) && end_of(write) < loss.time
+        })
+    });
+    let mut calls =
+        result.calls.made.iter().filter(|made| period.contains(&nanoseconds(made.time)));
+    has_data
+        && calls.all(|made| matches!(made.kind.call, Call::Send | Call::Log))
+        && report.verdict(Guarantee::NoLostWrite).is_some_and(Verdict::holds)
 }
 
 /// Checks that the system has served until the first fault. If it was down anyway, the faults have

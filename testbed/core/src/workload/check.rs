@@ -14,6 +14,7 @@ use std::time::Duration;
 use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
 use checker::registry::{self, Entry};
+use checker::text::seconds;
 use checker::{
     CheckResult, Consistency, Guarantee, History, Invalid, Limits, NodeEvent, Operation, Verdict,
 };
@@ -132,6 +133,11 @@ impl Check {
     /// Whether data that is missing at the end violates it.
     pub(crate) fn is_of_losses(self) -> bool {
         self == Guarantee::NoLostWrite || OF_LOSSES.contains(&self.name())
+    }
+
+    /// Whether a longer wait for the final reads could mend its violation.
+    pub(crate) fn may_be_late(self) -> bool {
+        self.is_of_losses() || self.name() == "leases_expire"
     }
 
     /// Whether a stream that stands still violates it.
@@ -398,6 +404,33 @@ pub(super) fn with_kind(mut checked: CheckResult) -> Verdict {
         evidence.kind = shown.map(|anomaly| anomaly.name.clone()).filter(|name| name != "lost");
     }
     checked.verdict
+}
+
+/// The time that a system has promised for its recovery, in nanoseconds of the run.
+#[derive(Clone, Copy)]
+pub(crate) struct Recovery {
+    /// The end of the last fault.
+    pub(crate) healed_at: u64,
+    pub(crate) due_at: u64,
+}
+
+impl Recovery {
+    /// Number of vain attempts that are no accident. Fewer may only have found dead connections.
+    const ATTEMPTS_MIN: usize = 3;
+
+    /// The last of some vain attempts, if they show that the deadline was missed.
+    pub(crate) fn overdue<'h>(
+        self,
+        attempts: impl IntoIterator<Item = &'h Operation>,
+    ) -> Option<&'h Operation> {
+        let last = attempts.into_iter().skip(Self::ATTEMPTS_MIN - 1).last();
+        last.filter(|last| last.invocation().time > self.due_at)
+    }
+
+    /// Says when an operation began.
+    pub(crate) fn after_faults(self, operation: &Operation) -> String {
+        format!("{} after the last fault", seconds(operation.invocation().time - self.healed_at))
+    }
 }
 
 /// The operations of one function.

@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use checker::registry::Entry;
 use checker::text::seconds;
-use checker::{History, Operation, Value, Verdict};
+use checker::{Evidence, History, Operation, Value, Verdict};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Checker, Claims, RunRecord, calls_of, end_of};
+use super::check::{Check, Checker, Claims, Recovery, RunRecord, calls_of, end_of};
 use super::protocol::{Key, Message};
 use super::settings::{ClientCapabilities, Setting};
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -167,6 +167,23 @@ impl Definition for Lock {
             Checker::new(Check::of(&LEASES_EXPIRE), |recorded| Ok(leases_expire(recorded.history))),
             Checker::new(Check::of(&UNLOCK_RELEASES), |recorded| Ok(unlock_releases(recorded))),
         ]
+    }
+
+    fn late_answer(&self, history: &History, recovery: Recovery) -> Option<Evidence> {
+        // A lease from the time of the faults may run out first.
+        let recovery = Recovery { due_at: recovery.due_at + nanoseconds(LEASE), ..recovery };
+
+        grants(history).into_keys().find_map(|key| {
+            let requests = calls_of(history, LOCK).filter(|lock| {
+                history.key(lock) == key && end_of(lock) > recovery.healed_at && !lock.is_failed()
+            });
+            let is_refused = |lock: &&Operation| lock.output() == Some(&Value::Bool(false));
+            let last = recovery.overdue(requests.take_while(is_refused))?;
+
+            let why =
+                format!("lock {} was still taken {}", key.name(), recovery.after_faults(last));
+            Some(history.evidence(why, [last]))
+        })
     }
 
     fn explanations(&self) -> &'static [Entry] {

@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use checker::maelstrom::Promise;
 use checker::registry::Entry;
-use checker::{Check as _, EventKind, History, Invalid, Operation, Value, Verdict, invariants};
+use checker::{
+    Check as _, EventKind, Evidence, History, Invalid, Operation, Value, Verdict, invariants,
+};
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::check::{Check, Checker, Claims, RunRecord, calls_of, end_of, node_of};
+use super::check::{Check, Checker, Claims, Recovery, RunRecord, calls_of, end_of, node_of};
 use super::protocol::Message;
 use super::settings::ClientCapabilities;
 use super::{Completion, Definition, Function, Generator, Invocation, Shared};
@@ -119,6 +121,37 @@ impl Definition for Queue {
                 Ok(exclusive_delivery(recorded))
             }),
         ]
+    }
+
+    fn late_answer(&self, history: &History, recovery: Recovery) -> Option<Evidence> {
+        let is_early = |operation: &&Operation| end_of(operation) <= recovery.healed_at;
+        let enqueues =
+            calls_of(history, ENQUEUE).filter(is_early).filter(|enqueue| enqueue.is_ok());
+        let mut owed = BTreeSet::from_iter(enqueues.map(Operation::input));
+
+        let mut empty = Vec::new();
+        for dequeue in
+            calls_of(history, DEQUEUE).filter(|call| !is_early(call) && !call.is_failed())
+        {
+            // One without an outcome may have taken any element on loan.
+            let element = match dequeue.output() {
+                Some(element) => element,
+                None if dequeue.invocation().time <= recovery.healed_at => continue,
+                None => return None,
+            };
+
+            if element.is_null() {
+                empty.push(dequeue);
+            } else if owed.remove(element)
+                && let Some(last) = recovery.overdue(empty.iter().copied())
+                && last.precedes(dequeue)
+            {
+                let when = recovery.after_faults(last);
+                let why = format!("the element {element} was still withheld {when}");
+                return Some(history.evidence(why, [last, dequeue]));
+            }
+        }
+        None
     }
 
     fn explanations(&self) -> &'static [Entry] {

@@ -99,8 +99,8 @@ impl WorkloadSettings {
 
     /// Whether data that comes later than `convergence` counts as lost.
     pub(crate) fn must_converge_in_time(&self) -> bool {
-        self.kind.is_eventual()
-            && (self.recovery_timeout.is_some() || self.convergence != CONVERGENCE * self.pace)
+        let is_overdue = self.recovery_timeout.is_some_and(|timeout| timeout <= self.convergence);
+        self.kind.is_eventual() && (is_overdue || self.convergence != CONVERGENCE * self.pace)
     }
 
     /// Whether a session only reads.

@@ -168,7 +168,8 @@ impl Phases for ServerCluster {
         // A broken process ends the run immediately. All else would follow from it.
         let exited = match broken {
             Some(failure) => {
-                run.failures = vec![failure];
+                run.failures = self.crashes_beside(&failure).await;
+                run.failures.insert(0, failure);
                 Default::default()
             }
             None => self.exited().await,

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use checker::text::printable;
-use testbed::run::result::crash::begins_crash;
+use testbed::run::result::crash::{begins_crash, own_frame};
 
 /// Number of lines at the end of a log that are shown.
 const LINES_SHOWN: usize = 5;
@@ -45,6 +45,7 @@ fn describe_end(log: &str) -> String {
     for first in crashes.take(CRASHES_SHOWN) {
         let further = (first + 1..lines.len()).take_while(|index| !is_backtrace(lines[*index]));
         shown.insert(first);
+        shown.extend(own_frame(&lines, first));
         shown.extend(further.take(FURTHER_LINES_MAX));
     }
 
@@ -73,8 +74,8 @@ mod tests {
         ] {
             let text =
                 last_lines(&format!("started\n{crash}\n{}", format!("{frame}\n").repeat(50)));
-            assert!(text.contains("no term\n| ...\n"), "{text}");
-            assert!(!text.contains("started") && text.lines().count() < 10, "{text}");
+            assert!(text.contains("no term\n") && text.contains("| ...\n"), "{text}");
+            assert!(!text.contains("started") && text.lines().count() < 12, "{text}");
         }
     }
 

@@ -161,6 +161,7 @@ impl Draft<'_> {
         let redaction = Redaction::of(scenario);
         Test {
             failed_cases: failed.map(|case| redaction.text(&case.id)).collect(),
+            has_report: result.tests.iter().any(|case| case.is_of_report),
             file: file.to_owned(),
             rate,
             needed_faults: (0..scenario.faults.len()).filter(is_needed).collect(),

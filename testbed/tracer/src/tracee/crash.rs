@@ -6,18 +6,19 @@ use std::process::ExitStatus;
 
 use nix::libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP, SIGXFSZ};
 use nix::sys::ptrace;
-use nix::unistd::Pid;
-use procfs_core::FromRead as _;
-use procfs_core::process::{MMapPath, MemoryMaps};
 
 use super::Tracee;
 use super::thread::Number;
 use crate::cluster::{Cluster, Crash};
-use crate::core_file;
 use crate::dump::{Dump, Language};
+use crate::{core_file, symbol};
 
 /// The signals that a program causes by an error.
 const ERRORS: [i32; 8] = [SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS, SIGXFSZ];
+
+/// A process that has survived this many causes them on purpose, and their places are not worth the
+/// time.
+const PLACES_MAX: u64 = 100;
 
 /// Those of them that a process has got.
 #[derive(Default)]
@@ -52,16 +53,6 @@ impl ErrorSignals {
     }
 }
 
-/// The file and the offset of the instruction at which a thread has stopped.
-fn instruction_of(thread: Pid) -> Option<String> {
-    let address = ptrace::getregs(thread).ok()?.rip;
-    let maps = MemoryMaps::from_file(format!("/proc/{thread}/maps")).ok()?;
-    let map = maps.into_iter().find(|map| (map.address.0..map.address.1).contains(&address))?;
-
-    let MMapPath::Path(file) = map.pathname else { return None };
-    Some(format!("{}+{:#x}", file.file_name()?.display(), address - map.address.0 + map.offset))
-}
-
 impl Tracee {
     /// Lets a thread get the signal at which it has stopped.
     pub(crate) fn deliver(&mut self, thread: Number, signal: i32, cluster: &mut Cluster) {
@@ -81,8 +72,8 @@ impl Tracee {
 
         // A handler may print a report, and then raise a signal itself.
         let earlier = process.errors.open.take().and_then(|open| open.place);
-        let is_faulty = signal != SIGABRT && !process.errors.are_routine;
-        let place = earlier.or_else(|| is_faulty.then(|| instruction_of(pid))?);
+        let is_faulty = !process.errors.are_routine && process.errors.count <= PLACES_MAX;
+        let place = earlier.or_else(|| is_faulty.then(|| symbol::place_of_crash(pid))?);
         process.errors.open = Some(ErrorSignal { id, signal, thread, place });
 
         if cluster.crashes.wanted.contains(&id) {

@@ -172,7 +172,13 @@ impl Output {
             PATTERNS.iter().find_map(|(pattern, status)| {
                 let found = pattern.captures(line)?;
                 let [name, id] = ["name", "id"].map(|group| printable(&found[group]).into_owned());
-                Some(TestCase { name, id, status: *status, message: String::new() })
+                Some(TestCase {
+                    name,
+                    id,
+                    status: *status,
+                    is_of_report: false,
+                    message: String::new(),
+                })
             })
         };
         self.0.iter().filter_map(listed_in).collect()

@@ -29,6 +29,8 @@ pub(super) struct Duty {
     pub(super) node: Option<u64>,
     /// Whether `fail` counts as an answer.
     pub(super) may_fail: bool,
+    /// Whether it has been tried in vain since the last fault.
+    pub(super) is_suspect: bool,
 }
 
 /// The duties whose last call began before the last fault was over, or got no answer.
@@ -63,7 +65,11 @@ pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods
             last.invocation().time < healed_at
                 || !(is_answered(last) || (may_fail && last.is_failed()))
         };
-        let duty = |node| Duty { function: function.to_owned(), node, may_fail };
+        let is_suspect = calls
+            .all
+            .last()
+            .is_some_and(|last| last.invocation().time >= healed_at && is_open(last));
+        let duty = |node| Duty { function: function.to_owned(), node, may_fail, is_suspect };
         if calls.all.last().is_some_and(is_open) {
             duties.push(duty(None));
         }
@@ -99,8 +105,10 @@ impl<'a> Calls<'a> {
     fn by_node(&self, is_wanted: impl Fn(&Operation) -> bool) -> BTreeMap<u64, Vec<&'a Operation>> {
         let mut by_node: BTreeMap<u64, Vec<_>> = BTreeMap::new();
         for &call in self.all.iter().filter(|call| is_wanted(call)) {
-            let session = call.process() % self.scenario.sessions().count();
-            by_node.entry(self.scenario.sessions().node_of(session)).or_default().push(call);
+            by_node
+                .entry(self.scenario.sessions().node_of_process(call.process()))
+                .or_default()
+                .push(call);
         }
         by_node
     }

@@ -8,15 +8,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::outcome::{self, Data};
-use checker::{Event, EventKind, Guarantee, History, Value};
+use checker::{Event, EventKind, Guarantee, History, NodeEventKind, Value};
 use futures::future::join_all;
 use tokio::time::sleep;
 
 use super::{FinalPhase, RETRY_AFTER};
-use crate::cluster::patience::backoff;
+use crate::cluster::ResolvedFault;
+use crate::cluster::patience::{CLOCKS_SKIPPED, SKIPPED_TIME, backoff};
 use crate::cluster::session::Session;
+use crate::plan::Goal;
 use crate::run::result::{Failure, Shortfall};
-use crate::spec::scenario::Expectation;
+use crate::spec::scenario::{Expectation, MachineFault, Transport};
+use crate::units::{Offset, nanoseconds};
 use crate::workload::{Check, Invocation};
 
 /// Shortest delay between two rounds of final reads.
@@ -27,6 +30,9 @@ const AGREEMENT_LASTS: Duration = Duration::from_secs(3);
 
 /// Number of further writes to a system that seems stuck. A dead connection may swallow one each.
 const FURTHER_PROBES: usize = 8;
+
+/// The time in which a system must notice that its clocks have skipped. Celery looks every 100 s.
+const AFTER_SKIP: Duration = Duration::from_secs(120);
 
 /// Bound on the final reads of a node, for each operation of the run.
 const ANSWERS_PER_OPERATION_MAX: usize = 4;
@@ -61,13 +67,16 @@ impl FinalPhase<'_> {
     ) -> Result<(), Unreadable> {
         let scenario = &self.plan.scenario;
         let workload = &scenario.workload;
-        let may_lag = scenario.promises().may_be_stale() && !workload.must_converge_in_time();
+        // Even the most consistent queue or lock waits for its timers.
+        let may_lag = (scenario.promises().may_be_stale() || workload.kind.data() == Data::Nothing)
+            && !workload.must_converge_in_time();
 
-        let wait = self.record.patience.wait();
+        let mut wait = self.record.patience.wait();
         let mut timeout = workload.usual_recovery();
         let usual_end = self.record.now() + timeout;
         let mut agreement: Option<Agreement> = None;
         let mut may_probe = true;
+        let mut may_skip = self.may_skip_time();
         loop {
             let is_in_time = !wait.is_over();
             let answers = self.read_round(sessions, probes, timeout).await;
@@ -93,6 +102,11 @@ impl FinalPhase<'_> {
                 agreement.as_ref().is_some_and(|agreed| now >= agreed.since + AGREEMENT_LASTS);
 
             let is_stuck = self.is_worth_waiting() && self.lacks_last_probe();
+            if wait.is_over() && !is_stuck && std::mem::take(&mut may_skip) {
+                self.skip_time().await;
+                wait.extend(AFTER_SKIP);
+            }
+
             let has_waited_enough = if self.is_worth_waiting() {
                 wait.is_over() || (is_agreed && self.applies_in_order() && !is_stuck)
             } else {
@@ -138,6 +152,29 @@ impl FinalPhase<'_> {
         answers.into_iter().collect()
     }
 
+    /// Whether the system is an application in virtual time that has promised no deadline.
+    fn may_skip_time(&self) -> bool {
+        let scenario = &self.plan.scenario;
+        self.plan.goal == Goal::Verdict
+            && scenario.workload.recovery_timeout.is_none()
+            && scenario.profile().transport == Transport::Tcp
+            && !self.cluster.is_real_time()
+            && !self.applies_in_order()
+    }
+
+    /// Sets all wall clocks forward. Queues take the jobs of a dead worker back only after hours,
+    /// which would cost minutes to simulate.
+    async fn skip_time(&self) {
+        let offset = Offset { nanos: nanoseconds(SKIPPED_TIME).cast_signed() };
+        for host in self.plan.scenario.topology().hosts() {
+            let step = ResolvedFault::Machine(host, MachineFault::Clock { offset, drift_ppm: 0 });
+            if self.cluster.inject(&step).await.is_err() {
+                return;
+            }
+        }
+        self.record.note(None, NodeEventKind::other(CLOCKS_SKIPPED, []));
+    }
+
     /// Whether a long wait could change the outcome. Registers that lack a write are not
     /// linearizable, even if it comes later.
     fn is_worth_waiting(&self) -> bool {
@@ -156,7 +193,7 @@ impl FinalPhase<'_> {
 
     fn is_data_missing(&self) -> bool {
         match self.plan.scenario.workload.kind.data() {
-            Data::Nothing => self.violates(Check::is_of_losses),
+            Data::Nothing => self.violates(Check::may_be_late),
             data => self.record.with_history(|events| lacks_write(data, events)),
         }
     }

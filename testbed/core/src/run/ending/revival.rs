@@ -13,6 +13,7 @@ use checker::text::printable;
 use checker::{EventKind, History, NodeEvent, NodeEventKind};
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tokio::time::sleep;
 
 use super::duties::{self, Duty};
 use super::{FinalPhase, RETRY_AFTER};
@@ -145,6 +146,13 @@ async fn draw(
     let mut follow_up = None;
 
     while has_work() && other_draws < DRAWS_MAX && late_errors < ATTEMPTS_MIN {
+        // What leads up to a function may take time, as an unlock needs a lease to expire.
+        let has_suspect =
+            || findings.lock().open.iter().any(|duty| is_own(duty) && duty.is_suspect);
+        if other_draws > DRAWS_MAX / 2 && (!attempts.is_empty() || has_suspect()) {
+            sleep(RETRY_AFTER).await;
+        }
+
         let is_late = wait.is_over();
         let is_drawn = follow_up.is_none();
         let invocation = follow_up.take().unwrap_or_else(|| session.draw());

@@ -7,7 +7,7 @@ use checker::text::{printable, seconds};
 use serde::Serialize;
 use strum::IntoStaticStr;
 
-use super::crash;
+use super::crash::Crash;
 use crate::cluster::Endpoint;
 use crate::spec::scenario::Scenario;
 use crate::workload::Breakdown;
@@ -307,12 +307,10 @@ impl Failure {
 
     /// If a process has exited: what tells this crash from others. That may be nothing.
     #[must_use]
-    pub fn crash(&self) -> Option<String> {
+    pub fn crash(&self) -> Option<Crash<'_>> {
         match self {
             Self::NodeStopped { why, .. }
-            | Self::Misbehaved { what: why, cause: Cause::Exited(_), .. } => {
-                Some(crash::signature(why))
-            }
+            | Self::Misbehaved { what: why, cause: Cause::Exited(_), .. } => Some(Crash::of(why)),
             _ => None,
         }
     }
@@ -332,7 +330,8 @@ impl Failure {
     /// Short name of the failure. Two failures with the same name are probably the same bug.
     #[must_use]
     pub fn name(&self) -> String {
-        match self.crash().filter(|signature| !signature.is_empty()) {
+        match self.crash().map(|crash| crash.signature()).filter(|signature| !signature.is_empty())
+        {
             Some(signature) => format!("{}: {signature}", self.title()),
             None => self.title(),
         }

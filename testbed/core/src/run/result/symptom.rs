@@ -4,7 +4,7 @@ use std::fmt;
 
 use checker::{Event, Guarantee, Verdict, Witness};
 
-use super::{Failure, SeedReport, crash};
+use super::{Failure, SeedReport};
 use crate::spec::known_failure::KnownFailure;
 use crate::spec::scenario::Scenario;
 use crate::workload::Check;
@@ -70,7 +70,8 @@ impl Symptom {
     }
 
     /// Whether a scenario, its system or one of its services lists it as known.
-    pub(crate) fn is_known(&self, scenario: &Scenario) -> bool {
+    #[must_use]
+    pub fn is_known(&self, scenario: &Scenario) -> bool {
         let files = scenario.topology().scopes();
         let of_systems = files.iter().flat_map(|scope| &scope.variant.known_failures);
         of_systems.chain(&scenario.known_failures).any(|known| self.is_named_by(known))
@@ -83,11 +84,7 @@ impl Symptom {
             Self::Violated(check, _) if check.is_of_losses() => {
                 name.replacen(check.name(), Guarantee::NoLostWrite.name(), 1) == *known
             }
-            Self::Failed(failure) if let Some(signature) = failure.crash() => {
-                let words = crash::without_values(known);
-                signature.contains(known)
-                    || (words.contains(char::is_alphabetic) && signature.contains(&words))
-            }
+            Self::Failed(failure) => failure.crash().is_some_and(|crash| crash.mentions(known)),
             _ => false,
         };
         name == *known || is_variant

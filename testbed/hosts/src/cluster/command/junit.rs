@@ -1,5 +1,6 @@
 //! The JUnit reports of a command: the one that we ask for, and those among its `--output`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -71,8 +72,21 @@ fn read(path: &Path) -> Option<Vec<TestCase>> {
     let document = Document::parse(&text).ok()?;
 
     let root = document.root_element();
-    let cases = root.descendants().filter(|node| node.has_tag_name("testcase"));
-    matches!(root.tag_name().name(), "testsuite" | "testsuites").then(|| cases.map(case).collect())
+    if !matches!(root.tag_name().name(), "testsuite" | "testsuites") {
+        return None;
+    }
+    let elements = Vec::from_iter(root.descendants().filter(|node| node.has_tag_name("testcase")));
+    let mut cases = Vec::from_iter(elements.iter().copied().map(case));
+
+    // Tests of one name in two modules are two tests.
+    let mut scopes: BTreeMap<String, BTreeSet<_>> = BTreeMap::new();
+    for (case, element) in cases.iter().zip(&elements) {
+        scopes.entry(case.name.clone()).or_default().insert(element.attribute("classname"));
+    }
+    for case in cases.iter_mut().filter(|case| scopes[&case.name].len() > 1) {
+        case.name = case.id.split('[').next().unwrap_or_default().to_owned();
+    }
+    Some(cases)
 }
 
 fn case(element: Node<'_, '_>) -> TestCase {
@@ -93,5 +107,11 @@ fn case(element: Node<'_, '_>) -> TestCase {
     let name = Vec::from_iter(class.into_iter().chain(function.or(Some(&full_name)))).join(".");
 
     let id = format!("{scope}::{full_name}");
-    TestCase { name, id, status, message: message.unwrap_or_default().to_owned() }
+    TestCase {
+        name,
+        id,
+        status,
+        is_of_report: true,
+        message: message.unwrap_or_default().to_owned(),
+    }
 }
