@@ -60,6 +60,17 @@ fn known_loss_does_not_hide_a_stuck_worker() {
     run("backs-off").assert(0, &["late: "]);
 }
 
+/// Regression: a real loss shrank to a scenario in which the jobs were only late.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn loss_does_not_shrink_to_a_delay() {
+    let site = Site::new();
+    install(&site, "loses-jobs-later");
+    site.line("shrink two-losses.toml --seed 1 -s jobs.toml:patient --out small.toml")
+        .assert(0, &[]);
+    site.line("run small.toml -s jobs.toml:patient").fails(&["no_lost_write", "set"], &[]);
+}
+
 /// Regression: both runs ended as known failures.
 #[test]
 #[ignore = "needs virtual time"]

@@ -9,6 +9,9 @@ FLAW = "none"
 
 os.chdir(sys.argv[1])
 flaw = FLAW if os.path.exists("jobs") else None
+if flaw == "loses-jobs-later":
+    flaw = "loses-jobs" if os.path.exists("restarted") else "backs-off"
+    open("restarted", "w").close()
 log = open("jobs", "a+")
 os.fsync(os.open(".", os.O_RDONLY))
 log.seek(0)
