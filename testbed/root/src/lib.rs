@@ -24,6 +24,7 @@ mod entry;
 mod host;
 #[cfg(target_os = "linux")]
 mod mounts;
+mod refusal;
 #[cfg(target_os = "linux")]
 mod step;
 mod tree;
@@ -33,6 +34,7 @@ pub mod user;
 pub use self::entry::Entry;
 #[cfg(target_os = "linux")]
 pub use self::mounts::{Failure, Mounts};
+pub use self::refusal::Refusal;
 pub use self::tree::Root;
 
 use std::path::Path;

@@ -43,8 +43,8 @@ pub(crate) struct Cluster {
     pub(crate) dispensable: BTreeSet<(String, Sysno)>,
     /// The calls that were denied to the programs that have been removed.
     pub(crate) denied: BTreeSet<String>,
-    /// Whether an overlay has refused to change a file of another user or group.
-    pub(crate) has_met_foreign_file: bool,
+    /// The first change that an overlay has refused.
+    pub(crate) refusal: Option<root::Refusal>,
     /// The instruction of the last crash on each machine, as a file and an offset.
     pub(crate) crash_places: BTreeMap<usize, String>,
     /// All paths of all calls, if they are recorded.

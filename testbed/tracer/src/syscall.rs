@@ -28,6 +28,7 @@ use std::sync::LazyLock;
 
 use nix::errno::Errno;
 use nix::sys::ptrace;
+use root::Refusal;
 use seccompiler::BpfProgram;
 use syscalls::Sysno;
 
@@ -97,7 +98,7 @@ pub(crate) fn handle(
         Rule::Fail(errno) => Err((*errno).into()),
         Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
     };
-    call.cluster.has_met_foreign_file |= is_refused_by_overlay(id, &handled);
+    call.cluster.refusal = call.cluster.refusal.or_else(|| refusal_of_overlay(id, &handled));
     record(&mut call, rule, &handled);
     follow_denial(&mut call, rule, &handled);
     if let Some(hook) = &hook {
@@ -111,10 +112,18 @@ pub(crate) fn handle(
     }
 }
 
-/// Whether an overlay could not copy a file, because its owner has no id in the namespace.
-fn is_refused_by_overlay(id: u64, handled: &Handled) -> bool {
-    matches!(handled, Err(Failure::Errno(Errno::EOVERFLOW)))
-        && Sysno::new(id as usize).is_some_and(paths::is_recorded)
+/// Recognizes the errors that only an overlay gives. No fault of a disk gives them for these calls.
+fn refusal_of_overlay(id: u64, handled: &Handled) -> Option<Refusal> {
+    use Sysno::{mkdir, mkdirat, rename, renameat, renameat2, rmdir, unlinkat};
+
+    let Err(Failure::Errno(errno)) = handled else { return None };
+    match (errno, Sysno::new(id as usize)?) {
+        (Errno::EOVERFLOW, call) if paths::is_recorded(call) => Some(Refusal::ForeignFile),
+        (Errno::EIO, mkdir | mkdirat | rename | renameat | renameat2 | rmdir | unlinkat) => {
+            Some(Refusal::OldKernel)
+        }
+        _ => None,
+    }
 }
 
 /// Notes that a call is denied, or that the program goes on after that.

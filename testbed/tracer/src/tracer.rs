@@ -166,7 +166,7 @@ impl Tracer {
             opened: BTreeSet::new(),
             dispensable: BTreeSet::new(),
             denied: BTreeSet::new(),
-            has_met_foreign_file: false,
+            refusal: None,
             crash_places: BTreeMap::new(),
             footprint: config.records_footprint.then(Paths::default),
             notices: BTreeSet::new(),
@@ -509,9 +509,9 @@ impl Tracer {
         }
     }
 
-    /// Whether a program could not change a file, because its user or group has no id in the root.
-    pub fn has_met_foreign_file(&self) -> bool {
-        self.cluster.has_met_foreign_file
+    /// The first change that an overlay has refused, although the host would allow it.
+    pub fn refusal(&self) -> Option<root::Refusal> {
+        self.cluster.refusal
     }
 
     /// The system calls that were denied to any program so far.

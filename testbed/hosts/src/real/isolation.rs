@@ -6,6 +6,7 @@ mod renames;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -17,7 +18,7 @@ use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, fstatfs};
-use root::{Entry, Mounts, RUN};
+use root::{Entry, Mounts, RUN, Refusal};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::path::Arg as _;
 use rustix::process::geteuid;
@@ -51,6 +52,8 @@ pub(super) struct Isolation {
     entrance: Arc<Entrance>,
     mounts: Mounts,
     layer: OwnedFd,
+    /// Number of the files that the private layer hides from the start.
+    whiteouts: usize,
     /// What the private layer had before the first start of the servers.
     given: OnceLock<Listing>,
 }
@@ -90,7 +93,13 @@ impl Isolation {
                 ignores_permissions: root.ignores_permissions,
                 root: File::open("/")?,
             });
-            Ok(Self { entrance, mounts, layer, given: OnceLock::new() })
+            Ok(Self {
+                entrance,
+                mounts,
+                whiteouts: whiteouts(&layer),
+                layer,
+                given: OnceLock::new(),
+            })
         })
     }
 
@@ -142,6 +151,9 @@ impl Isolation {
         if !on_own_thread(renames::can_watch) {
             return Some(MISSES_RENAMES.to_owned());
         }
+        if self.may_have_lacked_attribute() {
+            return Some(Refusal::OldKernel.to_string());
+        }
 
         let file = self.foreign_file().ok().filter(|name| !name.is_empty())?;
         Some(format!(
@@ -149,6 +161,13 @@ impl Isolation {
              yours; use virtual time, or a copy that is yours",
             printable(&file)
         ))
+    }
+
+    /// Whether the kernel cannot hide a directory, and a program has removed something of the host.
+    fn may_have_lacked_attribute(&self) -> bool {
+        let layer = path_of(&self.layer).join(".");
+        let asked = rustix::fs::getxattr(&layer, "user.overlay.opaque", &mut [0; 1]);
+        asked == Err(rustix::io::Errno::NOTSUP) && whiteouts(&self.layer) > self.whiteouts
     }
 
     /// A file that an overlay may have failed to copy, or else nothing.
@@ -226,6 +245,12 @@ impl Entrance {
         self.admit(&mut command, "/".as_ref())?;
         command.output().map(drop)
     }
+}
+
+/// Counts the devices by which a layer marks the removed files of the host.
+fn whiteouts(layer: &OwnedFd) -> usize {
+    let entries = WalkDir::new(path_of(layer).join(".")).into_iter().flatten();
+    entries.filter(|entry| entry.file_type().is_char_device()).count()
 }
 
 /// Creates a user namespace. Only a process with one thread can, so a shell does it.

@@ -33,9 +33,6 @@ use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::host::sandbox::Sandbox;
 
-const FOREIGN_FILE: &str = "a program could not change a file that has another user or group than \
-                            yours; use a copy that is yours";
-
 pub(super) fn probe() -> Result<(), NoVirtualTime> {
     tracer::probe_network().map_err(NoVirtualTime::Servers)
 }
@@ -181,7 +178,7 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.claims.append(&mut driver.exits);
     result.wire = driver.take_wire(machines.layout());
     result.has_contact = Some(result.wire.times_of_clients().next().is_some());
-    result.interference = driver.tracer.has_met_foreign_file().then(|| FOREIGN_FILE.to_owned());
+    result.interference = driver.tracer.refusal().map(|refusal| refusal.to_string());
     result.denied = driver.tracer.all_denied();
 
     for (host, place) in driver.tracer.crash_places() {
