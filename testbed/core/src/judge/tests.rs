@@ -311,3 +311,19 @@ fn soak_without_the_failovers_that_it_should_cause_does_not_pass() {
     assert_eq!(counts(false).judge().outcome, Outcome::Pass);
     assert_eq!(counts(true).judge().outcome, Outcome::Inconclusive);
 }
+
+#[test]
+fn listed_failure_is_known_unless_it_is_sought_and_hides_no_other() {
+    let scenario = scenario("known_failures = ['no_lost_write', 'no_lost_write unknown']");
+    let judge = Judge::of(&scenario);
+    let loss = violating(NoLostWrite);
+    assert_eq!(judge.run(&loss), judgement(KnownFailure, &["no_lost_write"]));
+    assert_eq!(judge.run(&unknown(NoLostWrite)).outcome, Inconclusive);
+
+    for sought in [Sought::AnyViolation, Sought::Recorded("no_lost_write")] {
+        assert_eq!(Judge { sought: Some(sought), ..judge }.run(&loss).outcome, Fail);
+    }
+
+    let with_crash = SeedReport { failures: vec![crash()], ..loss };
+    assert_eq!(judge.run(&with_crash), judgement(Fail, &["node_stopped"]));
+}
