@@ -36,6 +36,7 @@ jobs:
           - repeats
           - pace
           - places
+          - suites
           - random-etcd
           - random-kv
           - simulated
@@ -61,7 +62,9 @@ jobs:
           DEBIAN_FRONTEND: noninteractive
         run: apt-get install -y --no-install-recommends $(examples/servers/tried.py --packages all)
       - run: apt-get install -y libgdbm-dev golang-github-hashicorp-raft-dev
-        if: matrix.part == 'gallery'
+        if: matrix.part == 'gallery' || matrix.part == 'places'
+      - run: apt-get install -y $(testbed/tracer/suites/compare.py --packages)
+        if: matrix.part == 'suites'
       - name: Install micromamba, for the servers from conda-forge
         uses: mamba-org/setup-micromamba@v2
         with:

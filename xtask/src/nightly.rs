@@ -103,6 +103,7 @@ const PARTS: &[Part] = &[
     Part::tests("repeats", "Each shipped system repeats", &["splitbrain::traced::every_system_"]),
     Part::tests("pace", "Verdicts stay if timeouts are multiplied", &["splitbrain::pace::"]),
     Part::tests("places", "Failures replay in other places", &["splitbrain::places::"]),
+    Part::tests("suites", "Third-party suites agree with Linux", &["splitbrain::suites::"]),
     Part::tests("random-etcd", "etcd under random faults", &["splitbrain::traced::etcd_"]),
     Part::tests("random-kv", "Our server under random faults", &["splitbrain::traced::our_store_"]),
     Part {

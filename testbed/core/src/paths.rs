@@ -32,6 +32,8 @@ pub enum Cache {
     Findings,
     /// What the first runs of a system have shown.
     Survey,
+    /// The programs that `go test` and `cargo test` have built.
+    Builds,
 }
 
 impl Cache {
@@ -46,6 +48,7 @@ impl Cache {
             Self::Setup => "splitbrain/setup",
             Self::Findings => "splitbrain/findings",
             Self::Survey => "splitbrain/survey",
+            Self::Builds => "splitbrain/builds",
         }))
     }
 }

@@ -66,7 +66,7 @@ use crate::host::{Hardware, Hosts};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for which a run goes on after a crash that is listed as known.
-const AFTER_KNOWN_CRASH: Duration = Duration::from_secs(2);
+pub(crate) const AFTER_KNOWN_CRASH: Duration = Duration::from_secs(2);
 
 /// A cluster of real servers, in real or virtual time. The fields are dropped in this order.
 pub(crate) struct ServerCluster {

@@ -97,10 +97,6 @@ fn run_and_keep(
     let (mut report, mut result) = run_plan(backend, plan);
     if backend.is_real_time() {
         report.stacks.extend(stacks::advice_in_real_time(&report));
-    } else if let [Failure::NeedsRealTime { what }] = &mut report.failures[..]
-        && result.incidents.as_ref().is_some_and(|incidents| incidents.has_stuck_program)
-    {
-        *what += &format!("\nfor its stack, run: {}", run_dir::replay_command(scenario, seed));
     }
 
     let kept = check_not_aborted(&report).and_then(|()| {

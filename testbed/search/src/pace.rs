@@ -16,7 +16,7 @@ use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{
     End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile, ScheduledFault,
-    Start, Target, Transport, suite,
+    Start, Target, Transport, default_availability_timeout, suite,
 };
 use testbed::spec::system::{CAN_LOSE, LEADER_OR_ANY};
 use testbed::workload::limits::Limits;
@@ -57,7 +57,7 @@ pub(crate) fn measure(
     file: &ScenarioFile,
     repertoire: &Repertoire,
 ) -> Failovers {
-    if !applies_to(file) {
+    if !applies_to(file) && !has_assumed_timeout(&file.scenario) {
         return Failovers::new();
     }
 
@@ -111,6 +111,14 @@ fn applies_to(file: &ScenarioFile) -> bool {
         && scenario.limits == Limits::default()
         && !scenario.profile().is_built_in
         && !scenario.topology().is_hermetic()
+}
+
+/// Whether a majority must serve within a time that the user has not chosen.
+fn has_assumed_timeout(scenario: &Scenario) -> bool {
+    scenario.checks().has_majority_serves()
+        && scenario.origin.is_none()
+        && scenario.workload.availability_timeout
+            == default_availability_timeout(scenario, scenario.workload.deadline)
 }
 
 /// Whether the writes of a workload must go on after the loss of any node.
@@ -191,6 +199,17 @@ pub(crate) fn factor(scenario: &Scenario, failovers: &Failovers) -> u32 {
     // Like the bounds below, this keeps the scenario valid as a file.
     let room = HOUR.div_duration_f64(scenario.workload.duration);
     (wanted.min(room) as u32).clamp(1, PACE_MAX)
+}
+
+/// Fits a scenario that was drawn from a file to a pace, as far as the file leaves its times open.
+pub(crate) fn adapted(file: &ScenarioFile, mut scenario: Scenario, pace: u32) -> Scenario {
+    if applies_to(file) {
+        return stretched(scenario, pace);
+    }
+
+    let timeout = &mut scenario.workload.availability_timeout;
+    *timeout = (*timeout * pace).min(HOUR).max(*timeout);
+    scenario
 }
 
 /// Makes all that happens in a scenario slower by a factor.

@@ -52,7 +52,7 @@ impl<'a> Planner<'a> {
                 None => draw::random(settled, &self.repertoire, survey, seed),
             },
         };
-        Plan::new(pace::stretched(scenario, self.pace()), seed)
+        Plan::new(pace::adapted(self.file, scenario, self.pace()), seed)
     }
 
     /// The time that each failover takes. The first call may measure them.

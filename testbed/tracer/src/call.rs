@@ -23,14 +23,18 @@ use crate::abi::{Fd, IoVec, Ptr, Time};
 use crate::clock::Clock;
 use crate::cluster::{Cluster, FileCopy};
 use crate::config::Machine;
-use crate::error::{Error, failed};
+use crate::error::{Error, Liberty, failed};
 use crate::sys::{self, Registers, Resume, Stop};
+use crate::tracee::backoff::hash_state;
 use crate::tracee::descriptor::{Description, DescriptionId, Handle, Poller, Watch};
 use crate::tracee::thread::{Attempt, Event, Number, Thread, Wait, WakeReason};
 use crate::tracee::{Process, Tracee};
 
 /// Maximum number of bytes that one call transfers. It may always transfer fewer than asked.
 pub(crate) const TRANSFER_MAX: usize = 64 << 20;
+
+/// Bytes below the stack pointer that a function may use.
+const RED_ZONE: u64 = 128;
 
 /// The result of a handler.
 pub(crate) type Handled = Result<Outcome, Failure>;
@@ -96,6 +100,8 @@ pub(crate) struct Call<'a> {
     pub(crate) attempt: Attempt,
     /// Whether the thread has moved on to the exit of the call.
     pub(crate) is_performed: bool,
+    /// Bytes that it has written to a pipe or a Unix socket. Each takes a nanosecond.
+    pub(crate) copied: usize,
 }
 
 /// The caller.
@@ -119,6 +125,16 @@ impl Call<'_> {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.cluster.machines[self.tracee.machine].time
+    }
+
+    /// Fails a call for a feature that virtual time lacks. A failure of the run then names it.
+    pub(crate) fn deny<T>(
+        &mut self,
+        feature: impl Into<String>,
+        errno: Errno,
+    ) -> Result<T, Failure> {
+        self.tracee.denied.insert(feature.into());
+        Err(errno.into())
     }
 
     /// Sends the thread a signal, which it receives after the call.
@@ -157,6 +173,21 @@ impl Call<'_> {
             Registers { orig_rax, rdi, rsi, rdx, r10, r8, r9, ..self.attempt.registers };
         ptrace::setregs(self.pid, registers).map_err(|_| Failure::Gone)?;
         self.perform()
+    }
+
+    /// Lends a call memory on the stack of the thread, beyond its red zone.
+    pub(crate) fn with_scratch<T: Pod, R>(
+        &mut self,
+        value: T,
+        perform: impl FnOnce(&mut Self, Ptr<T>) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        let scratch = Ptr::new(self.attempt.registers.rsp - RED_ZONE - size_of::<T>() as u64);
+        let before = self.read(scratch)?;
+        self.write(scratch, value)?;
+
+        let result = perform(self, scratch);
+        let _ = self.write(scratch, before);
+        result
     }
 }
 
@@ -217,7 +248,10 @@ impl Call<'_> {
             libc::AT_FDCWD => format!("/proc/{}/cwd", self.pid),
             _ => format!("/proc/{}/fd/{directory}", self.pid),
         };
-        let base = std::fs::read_link(link).map_err(|_| Errno::EBADF)?;
+        let base = std::fs::read_link(link).map_err(|error| match error.raw_os_error() {
+            Some(libc::ENAMETOOLONG) => Errno::ENAMETOOLONG,
+            _ => Errno::EBADF,
+        })?;
 
         // Another directory can have this name, and the tracer would then follow the wrong file.
         let is_removed = base.as_os_str().as_encoded_bytes().ends_with(b" (deleted)");
@@ -296,8 +330,17 @@ fn window(buffers: &[IoVec], mut skip: usize, mut limit: usize) -> impl Iterator
 
 /// The descriptors of the caller.
 impl Call<'_> {
+    /// The file of a descriptor that was closed during the call.
+    pub(crate) fn held(&self, fd: Fd) -> Option<&Handle> {
+        self.attempt.held.as_ref().filter(|(closed, _)| *closed == fd).map(|(_, file)| file)
+    }
+
     /// Copies a descriptor. Of an emulated file, this is the placeholder.
     pub(crate) fn copy(&self, fd: Fd) -> Result<OwnedFd, Failure> {
+        if let Some(Handle::Kernel(file)) = self.held(fd) {
+            return Ok(file.try_clone()?);
+        }
+
         self.process().copy(fd).map_err(|error| match error {
             rustix::io::Errno::BADF => error.into(),
             rustix::io::Errno::SRCH => Failure::Gone,
@@ -308,18 +351,25 @@ impl Call<'_> {
     /// A copy of a descriptor with the type of its file. This is cheap from the second time on.
     pub(crate) fn examine(&mut self, fd: Fd) -> Result<Arc<FileCopy>, Failure> {
         let process = self.process().pid;
-        if let Some(file) = self.cluster.copies.get(process, fd) {
+        let is_open = self.held(fd).is_none();
+        if is_open && let Some(file) = self.cluster.copies.get(process, fd) {
             return Ok(file);
         }
 
         let copy = self.copy(fd)?;
         let file = Arc::new(FileCopy { status: fstat(&copy)?, copy });
-        self.cluster.copies.keep(process, fd, file.clone());
+        if is_open {
+            self.cluster.copies.keep(process, fd, file.clone());
+        }
         Ok(file)
     }
 
     pub(crate) fn description_id(&self, fd: Fd) -> Option<DescriptionId> {
-        self.process().descriptors.get(&fd).copied()
+        match self.held(fd) {
+            Some(Handle::Emulated(id)) => Some(*id),
+            Some(Handle::Kernel(_)) => None,
+            None => self.process().descriptors.get(&fd).copied(),
+        }
     }
 
     /// The emulated file of a descriptor, if it has one.
@@ -335,6 +385,8 @@ impl Call<'_> {
 
     /// Changes an entry of the table, and releases what it held.
     pub(crate) fn set_descriptor(&mut self, fd: Fd, description: Option<DescriptionId>) {
+        let process = self.thread().process;
+        self.tracee.hold_file(process, fd);
         self.cluster.copies.close(self.process().pid, fd);
 
         let table = &mut self.process_mut().descriptors;
@@ -348,7 +400,8 @@ impl Call<'_> {
     }
 
     pub(crate) fn is_blocking(&mut self, fd: Fd) -> Result<bool, Failure> {
-        Ok(!fcntl_getfl(&self.examine(fd)?.copy)?.contains(OFlags::NONBLOCK))
+        Ok(matches!(self.held(fd), Some(Handle::Emulated(_)))
+            || !fcntl_getfl(&self.examine(fd)?.copy)?.contains(OFlags::NONBLOCK))
     }
 
     pub(crate) fn watch(&self, fd: Fd, events: PollFlags) -> Result<Watch, Failure> {
@@ -393,13 +446,32 @@ impl Call<'_> {
         let is_of_files = matches!(event, Event::Files(_));
         if timeout == Some(0) {
             let now = self.clock().now();
-            let deadline = self.thread().spin.count_poll(now, is_of_files)?;
-            return Some(Wait::uninterruptible(event, Some(deadline)));
+            let deadline = if is_of_files {
+                self.count_turn(now)
+            } else {
+                self.thread().spin.count_poll(now)
+            }?;
+            return Some(Wait { event, ..Wait::work(deadline) });
         }
 
         self.made_progress();
-        self.thread().spin.is_event_loop |= is_of_files;
+        if is_of_files {
+            self.thread().spin.rest();
+        }
         Some(Wait::new(event, self.deadline(timeout)))
+    }
+
+    /// Counts a turn of an event loop. Returns a deadline if the thread must wait.
+    fn count_turn(&mut self, now: u64) -> Option<u64> {
+        if self.thread().spin.wants_state()
+            && let Some(state) = hash_state(self.tracee, Some(&self.attempt))
+        {
+            self.thread().spin.note_state(state);
+        }
+        if self.thread().spin.is_slowed_down() {
+            self.cluster.liberties.insert(Liberty::SlowedLoop);
+        }
+        self.thread().spin.count_turn(now)
     }
 
     /// Waits for a descriptor that is not ready. With `O_NONBLOCK`, the call returns its progress,
@@ -417,7 +489,7 @@ impl Call<'_> {
     pub(crate) fn answer(&mut self, result: i64) -> Handled {
         let now = self.clock().now();
         Ok(match self.thread().spin.count_query(now) {
-            Some(deadline) => Outcome::ReturnAfter(result, Wait::delay(deadline)),
+            Some(deadline) => Outcome::ReturnAfter(result, Wait::work(deadline)),
             None => Outcome::Return(result),
         })
     }

@@ -80,7 +80,7 @@ fn frame(packet: &Packet) -> Option<Vec<u8>> {
         Body::Tcp(segment) => {
             ip.tcp_header(tcp_header(packet, segment)).write(&mut frame, &segment.payload)
         }
-        Body::Udp(payload) => {
+        Body::Udp(payload, _) => {
             ip.udp(packet.source.port(), packet.destination.port()).write(&mut frame, payload)
         }
         Body::PortUnreachable => return None,

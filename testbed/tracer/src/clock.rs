@@ -36,6 +36,11 @@ pub(crate) fn is_wall(clock: libc::clockid_t) -> bool {
     )
 }
 
+/// Whether the clock with this id counts the processor time of a process or a thread.
+pub(crate) fn is_cpu(clock: libc::clockid_t) -> bool {
+    matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
 /// The time at which a wait with this deadline ends.
 pub(crate) fn due(deadline: u64) -> u64 {
     (deadline / GRID + 1) * GRID
@@ -80,6 +85,10 @@ impl Clock {
         }
     }
 
+    pub(crate) fn pass(&mut self, length: u64) {
+        self.set(self.now + length);
+    }
+
     pub(crate) fn now(&self) -> u64 {
         self.now
     }
@@ -91,7 +100,11 @@ impl Clock {
 
     /// The same for the clock with this id.
     pub(crate) fn origin(&self, clock: libc::clockid_t) -> u64 {
-        if is_wall(clock) { self.wall_origin() } else { UPTIME }
+        match clock {
+            _ if is_wall(clock) => self.wall_origin(),
+            _ if is_cpu(clock) => 0,
+            _ => UPTIME,
+        }
     }
 
     pub(crate) fn step_wall(&mut self, step: i64) {

@@ -17,7 +17,7 @@ pub(crate) use self::crashes::Crash;
 pub use self::crashes::Crashes;
 pub(crate) use self::passed::PassedSockets;
 use crate::config::Machine;
-use crate::error::Error;
+use crate::error::{Error, Liberty};
 use crate::files::Files;
 use crate::footprint::Paths;
 use crate::log::Log;
@@ -43,6 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) dispensable: BTreeSet<(String, Sysno)>,
     /// The calls that were denied to the programs that have been removed.
     pub(crate) denied: BTreeSet<String>,
+    pub(crate) liberties: BTreeSet<Liberty>,
     /// The first change that an overlay has refused.
     pub(crate) refusal: Option<root::Refusal>,
     /// The instruction of the last crash on each machine, as a file and an offset.
@@ -66,6 +67,8 @@ pub(crate) enum Notice {
         machine: usize,
         recipient: Recipient,
     },
+    /// A process was sent `SIGSTOP` or `SIGCONT`.
+    JobControl,
     /// A futex in shared memory was woken.
     SharedFutex,
     ProcessEnded {

@@ -29,6 +29,10 @@ pub struct Command {
     /// Whether it belongs to the system under test, so that its files count for
     /// [`Disk::outside`](crate::Disk::outside).
     pub may_keep_data: bool,
+    /// Whether it is a test suite. Reads of the clock and starts of child programs then take time,
+    /// and a thread that keeps the others waiting for too long loses its turn wherever it is. After
+    /// that the run goes on, but may not repeat.
+    pub is_test: bool,
     /// Follows its calls.
     pub hook: Option<Arc<dyn Hook>>,
     /// The line of its log at which the run ends.

@@ -1,5 +1,6 @@
 //! The inputs of a run: its machines, and what they see of the real one.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use root::Root;
 use world::Network;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, UPTIME};
 use crate::disk::Disk;
 use crate::init::Init;
 
@@ -67,6 +68,8 @@ pub struct Machine {
     pub(crate) power_losses: u32,
     /// The id of its newest process or thread, as programs see it.
     pub(crate) last_pid: i32,
+    /// When each process has started, by that id, in nanoseconds since the boot.
+    pub(crate) start_times: BTreeMap<i32, u64>,
 }
 
 impl Machine {
@@ -85,7 +88,12 @@ impl Machine {
             init: None,
             power_losses: 0,
             last_pid: RESERVED_PIDS,
+            start_times: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn note_start(&mut self, process: i32) {
+        self.start_times.insert(process, UPTIME + self.time.now());
     }
 
     /// Its processors, with one bit for each.

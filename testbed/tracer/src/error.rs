@@ -71,9 +71,6 @@ pub enum Error {
         /// The id of the thread that has written it, as programs see it.
         thread_id: i32,
     },
-    /// The program opens a TCP connection to an address that no machine has.
-    #[error("connects to {0}, which is outside the run")]
-    Outside(std::net::SocketAddr),
     /// The programs send messages faster than a run can follow.
     #[error(
         "takes part in a storm of messages: the machines keep sending more than {} a second",
@@ -106,6 +103,29 @@ pub enum LoopKind {
     /// It causes signals, and makes no call.
     #[error("causes one signal after another")]
     Signals,
+}
+
+/// A way in which a run has departed from Linux in order to go on. It may explain a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Liberty {
+    /// An event loop was taken for a spin.
+    #[error(
+        "an event loop has made so many turns without waiting that virtual time has slowed it \
+         down like a spin; if it was at work, let it sleep now and then"
+    )]
+    SlowedLoop,
+    /// A thread has lost its turn at a place that depends on real time.
+    #[error(
+        "a thread has computed for so long that it was interrupted in real time, so the seed may \
+         not repeat the run; if it waits for another thread, let it sleep or block"
+    )]
+    Preempted,
+    /// A program has opened a TCP connection to an address that no machine has.
+    #[error(
+        "a program has connected to {0}, which is outside the run and does not answer; if it \
+         needs that, add it to the [services] of the system"
+    )]
+    Outside(std::net::SocketAddr),
 }
 
 /// Names the call of an error of the operating system.

@@ -57,8 +57,9 @@ pub trait Hook: Debug + Send + Sync {
     /// before every emulated call, and after every read and every effect.
     fn hold(&self) -> Option<Duration>;
 
-    /// Whether holds should reorder the threads in as little time as possible. They then spare a
-    /// thread that is alone, hit only some threads or calls, and have a budget for each thread.
+    /// Whether holds should reorder the threads in as little time as possible. They then hit only
+    /// some threads or calls, a lone thread only where it waits, and have a budget for each thread.
+    /// They also hit a thread that has just woken another.
     fn rations_holds(&self) -> bool {
         false
     }

@@ -12,6 +12,7 @@
 mod pin;
 mod sysfs;
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
@@ -32,6 +33,7 @@ pub(crate) struct Launcher {
     directory: PathBuf,
     is_hermetic: bool,
     filters: Filters,
+    all_hosts: Vec<(String, Ipv4Addr)>,
 }
 
 impl Launcher {
@@ -48,6 +50,11 @@ impl Launcher {
             directory: config.directory.clone(),
             is_hermetic: config.is_hermetic,
             filters,
+            all_hosts: config
+                .machines
+                .iter()
+                .map(|host| (host.name.clone(), host.address))
+                .collect(),
         }
     }
 
@@ -60,13 +67,22 @@ impl Launcher {
         Ok(machine.init.insert(init))
     }
 
-    /// The root of a machine, with its `/sys` and its part of the run's directory.
+    /// The root of a machine, with its names, its `/sys` and its part of the run's directory.
     fn root_of(&self, machine: &Machine) -> Root {
         let mut root = machine.root.clone();
         if self.is_hermetic {
             root.is_read_only = true;
             root.bytes_max = HERMETIC_BYTES_MAX;
         }
+
+        let mut hosts = "127.0.0.1 localhost\n::1 ip6-localhost\n".to_owned();
+        for (name, address) in machine.known_hosts.as_ref().unwrap_or(&self.all_hosts) {
+            hosts += &format!("{address} {name}\n");
+        }
+        root.put("/etc/hosts", Entry::File(hosts));
+        root.put("/etc/hostname", Entry::File(format!("{}\n", machine.name)));
+        // Nothing listens there, so other names fail at once.
+        root.put("/etc/resolv.conf", Entry::File("nameserver 127.0.0.1\n".to_owned()));
 
         let sys = Path::new("/sys");
         root.put(sys, Entry::ReadOnlyDirectory);

@@ -95,7 +95,7 @@ pub use self::command::Command;
 pub use self::config::{Config, Machine};
 pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
 pub use self::dump::{Dump, DumpedThread, Language, Module};
-pub use self::error::{Error, LoopKind};
+pub use self::error::{Error, Liberty, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{CallEffect, Effect, Hook};
 pub use self::launch::dedicate_thread;

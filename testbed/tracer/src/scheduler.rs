@@ -51,17 +51,27 @@ pub(crate) struct Scheduler<'a> {
 
 impl Scheduler<'_> {
     pub(crate) fn run(mut self) -> Result<RunState, Error> {
+        self.tracee.charge_work(self.clock().now());
+        self.tracee.queue_ready_files(self.cluster);
         self.fire_timers()?;
         self.end_waits();
 
         while *self.stops < STOPS_MAX && self.tracee.stdio.backlog() < OUTPUT_MAX {
+            self.tracee.follow_job_control(self.cluster)?;
+            self.tracee.release_held_sockets(self.cluster);
+            self.tracee.settle_network(self.cluster);
             self.tracee.complete_requests(self.cluster);
             if self.tracee.is_halted() {
                 return Ok(RunState::Halted);
             }
 
             match self.next() {
-                Some(number) => self.give_turn(number)?,
+                Some(number) => {
+                    self.give_turn(number)?;
+                    if self.tracee.has_terminal {
+                        self.tracee.alert_all();
+                    }
+                }
                 None if self.tracee.stdio.feed() => {}
                 None => {
                     self.tracee.schedule_monitors(self.clock().now());
@@ -84,7 +94,8 @@ impl Scheduler<'_> {
     fn next_deadline(&self) -> Option<u64> {
         let waits = self.tracee.threads.values().filter_map(Thread::deadline);
         let timers = self.tracee.processes.values().flat_map(|process| process.timers.values());
-        let timers = timers.filter_map(|timer| timer.timer.deadline);
+        let timers = timers.filter(|signal| !clock::is_cpu(signal.timer.clock));
+        let timers = timers.filter_map(|signal| signal.timer.deadline);
 
         // A timerfd that has fired stays so until it is read.
         let files = self.tracee.descriptions.deadlines();
@@ -97,6 +108,7 @@ impl Scheduler<'_> {
         let mut recipients = Vec::new();
         for process in self.tracee.processes.values_mut() {
             for SignalTimer { timer, signal, value, thread } in process.timers.values_mut() {
+                let clock = if clock::is_cpu(timer.clock) { &process.cpu_clock } else { clock };
                 if timer.take_expirations(clock) > 0 && *signal != 0 {
                     sys::queue_signal(process.pid, *thread, *signal, libc::SI_TIMER, *value);
                     recipients.push(Recipient::Process(process.inner_id));
@@ -122,7 +134,7 @@ impl Scheduler<'_> {
 
     /// The thread with the highest priority among those that meet a condition.
     fn first(&self, is_candidate: impl Fn(Number, &Thread) -> bool) -> Option<Number> {
-        let threads = self.tracee.threads.iter();
+        let threads = self.tracee.threads.iter().filter(|(_, thread)| !thread.is_stopped);
         let candidates = threads.filter(|(number, thread)| is_candidate(**number, thread));
         let priority = |number: &Number| self.tracee.draw((self.clock().now(), number));
         candidates.map(|(number, _)| *number).max_by_key(priority)
@@ -180,7 +192,7 @@ impl Scheduler<'_> {
     fn wake_for_signal(&mut self) -> Option<Number> {
         for (&number, thread) in &mut self.tracee.threads {
             let Some(wait) = &thread.wait else { continue };
-            if !thread.may_have_signal || wait.on_signal == OnSignal::Defer {
+            if !thread.may_have_signal || thread.is_stopped || wait.on_signal == OnSignal::Defer {
                 continue;
             }
 
@@ -211,6 +223,7 @@ impl Scheduler<'_> {
         while !self.tracee.is_halted()
             && let Some(thread) = self.tracee.threads.get_mut(&number)
             && thread.wait.is_none()
+            && !thread.is_stopped
         {
             if *self.stops >= last_stop || self.tracee.stdio.backlog() >= OUTPUT_MAX {
                 // Only the entry of a call is safe: after its handler, the kernel must follow.
@@ -253,10 +266,10 @@ impl Scheduler<'_> {
                 self.tracee.on_clone(number, is_vfork, self.cluster)?;
             }
             Stop::Signal(libc::SIGSEGV) if self.emulate_rdtsc(number) => {}
-            Stop::Signal(libc::SIGSTOP) => {
-                return Err(Error::Unsupported("stops a process with SIGSTOP".to_owned()));
+            Stop::Group => {
+                let process = self.tracee.thread(number).process;
+                self.tracee.set_stopped(process, true, self.cluster)?;
             }
-            Stop::Signal(signal) if sys::TERMINAL_STOPS.contains(&signal) => {}
             Stop::Signal(signal) => self.tracee.deliver(number, signal, self.cluster),
             Stop::Exit | Stop::Born | Stop::Computing | Stop::Ended(_) => {}
         }
@@ -270,7 +283,8 @@ impl Scheduler<'_> {
         const SENDS: [i64; 6] =
             [SYS_write, SYS_writev, SYS_sendto, SYS_sendmsg, SYS_sendmmsg, SYS_sendfile];
 
-        let Some(seen) = self.clock().ahead() else { return };
+        let has_other_clocks = self.cluster.machines.len() > 1;
+        let Some(seen) = self.clock().ahead().filter(|_| has_other_clocks) else { return };
         let thread = self.tracee.threads.get_mut(&number).expect("the thread lives");
         let Some(call) = &thread.attempt else { return };
 

@@ -21,7 +21,7 @@ use nix::sys::ptrace;
 use nix::sys::uio::{RemoteIoVec, process_vm_readv, process_vm_writev};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags, fcntl_getfl, fcntl_setfl, openat2};
 use rustix::process::{PidfdFlags, WaitOptions, pidfd_open};
 
 pub(crate) use self::inspect::{
@@ -39,9 +39,6 @@ pub(crate) const NO_CALL: u64 = u64::MAX;
 /// Length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
 
-/// The signals with which a terminal stops a process. Without one, the kernel drops them, too.
-pub(crate) const TERMINAL_STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
-
 /// Why a thread has stopped.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Stop {
@@ -53,8 +50,10 @@ pub(crate) enum Stop {
     Exec,
     /// It has created a thread or a process.
     Clone { is_vfork: bool },
-    /// It is new.
+    /// It is new, or its process has continued.
     Born,
+    /// A signal has stopped its process.
+    Group,
     /// It is about to receive a signal.
     Signal(i32),
     /// The watchdog has interrupted it, because it has made no call for a while. It can go on.
@@ -73,7 +72,8 @@ impl Stop {
         match (status >> 16, libc::WSTOPSIG(status)) {
             (libc::PTRACE_EVENT_SECCOMP, _) => Self::Entry,
             (libc::PTRACE_EVENT_EXEC, _) => Self::Exec,
-            (libc::PTRACE_EVENT_STOP, _) => Self::Born,
+            (libc::PTRACE_EVENT_STOP, libc::SIGTRAP) => Self::Born,
+            (libc::PTRACE_EVENT_STOP, _) => Self::Group,
             (event @ 1.., _) => Self::Clone { is_vfork: event == libc::PTRACE_EVENT_VFORK },
             (_, signal) if signal == libc::SIGTRAP | 0x80 => Self::Exit,
             (_, signal) => Self::Signal(signal),
@@ -252,6 +252,28 @@ pub(crate) fn events(file: BorrowedFd<'_>, wanted: PollFlags) -> PollFlags {
     files[0].revents()
 }
 
+/// Does something while a file has `O_NONBLOCK`. No other thread runs, so none can see the flag.
+pub(crate) fn without_blocking<T>(
+    file: &OwnedFd,
+    act: impl FnOnce() -> T,
+) -> rustix::io::Result<T> {
+    let flags = fcntl_getfl(file)?;
+    fcntl_setfl(file, flags | OFlags::NONBLOCK)?;
+    let result = act();
+    fcntl_setfl(file, flags)?;
+    Ok(result)
+}
+
+/// The settings of a terminal.
+#[expect(unsafe_code)]
+pub(crate) fn terminal_settings(terminal: &OwnedFd) -> Option<libc::termios> {
+    // SAFETY: The struct has only numbers, and the call writes no more than it.
+    unsafe {
+        let mut settings = std::mem::zeroed();
+        (libc::tcgetattr(terminal.as_raw_fd(), &raw mut settings) == 0).then_some(settings)
+    }
+}
+
 /// The name of a thread. That of a process is the name of its first thread.
 pub(crate) fn name(thread: Pid) -> String {
     let name = std::fs::read(format!("/proc/{thread}/comm")).unwrap_or_default();
@@ -293,7 +315,12 @@ impl Status {
     }
 
     pub(crate) fn pending_signals(&self) -> SignalSet {
-        self.signals("SigPnd:") | self.signals("ShdPnd:")
+        self.signals("SigPnd:") | self.signals_of_process()
+    }
+
+    /// The pending signals that any thread of its process may take.
+    pub(crate) fn signals_of_process(&self) -> SignalSet {
+        self.signals("ShdPnd:")
     }
 
     /// Whether a pending signal would run a handler or end the process. `mask` replaces the set of
@@ -309,6 +336,6 @@ impl Status {
         let harmless = set(&[libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH]);
         let effective = self.signals("SigCgt:") | !(self.signals("SigIgn:") | harmless);
         let blocked = mask.unwrap_or_else(|| self.signals("SigBlk:"));
-        pending & effective & !blocked & !set(&TERMINAL_STOPS) != 0
+        pending & effective & !blocked != 0
     }
 }

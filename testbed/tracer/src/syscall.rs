@@ -11,8 +11,10 @@ mod file;
 mod futex;
 mod hermetic;
 mod io;
+mod ipc;
 mod machine;
 mod paths;
+mod pipe;
 mod poll;
 mod process;
 mod random;
@@ -20,6 +22,7 @@ mod rule;
 mod signal;
 mod socket;
 mod table;
+mod terminal;
 mod time;
 mod timer;
 
@@ -34,7 +37,7 @@ use syscalls::Sysno;
 
 use self::rule::Rule;
 use crate::abi::{Fd, SignalSet};
-use crate::call::{Call, Failure, Handled, Outcome, unsupported};
+use crate::call::{Call, Failure, Handled, Outcome};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::sys::{self, Registers, Resume, Status, Stop};
@@ -50,7 +53,9 @@ const ERESTARTNOHAND: i64 = 514;
 /// The rule of each call, by its number.
 static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
     let numbers = 0..=Sysno::last().id() as usize;
-    numbers.map(|number| Sysno::new(number).map_or(Rule::Refuse, table::rule)).collect()
+    numbers
+        .map(|number| Sysno::new(number).map_or(Rule::Fail(Errno::ENOSYS), table::rule))
+        .collect()
 });
 
 /// The seccomp filter. It stops a thread at every call that the table does not pass.
@@ -72,7 +77,7 @@ pub(crate) fn handle(
     attempt: Attempt,
 ) -> Result<(), Error> {
     let id = attempt.registers.orig_rax;
-    let rule = RULES.get(id as usize).unwrap_or(&Rule::Refuse);
+    let rule = RULES.get(id as usize).unwrap_or(&Rule::Fail(Errno::ENOSYS));
     let thread = tracee.thread(number);
     thread.last_call = id.cast_signed();
     let pid = thread.pid;
@@ -80,7 +85,7 @@ pub(crate) fn handle(
         cluster.files.use_table_of(tracee.machine);
     }
 
-    let mut call = Call { pid, tracee, cluster, number, attempt, is_performed: false };
+    let mut call = Call { pid, tracee, cluster, number, attempt, is_performed: false, copied: 0 };
     let hook = call.tracee.hook.clone();
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)
@@ -96,7 +101,6 @@ pub(crate) fn handle(
         Rule::Emulate(emulation) => emulation.run(&mut call),
         Rule::Pass => Ok(Outcome::Pass),
         Rule::Fail(errno) => Err((*errno).into()),
-        Rule::Refuse => unsupported(format!("makes the system call {}", name(id))),
     };
     call.cluster.refusal = call.cluster.refusal.or_else(|| refusal_of_overlay(id, &handled));
     record(&mut call, rule, &handled);
@@ -105,11 +109,27 @@ pub(crate) fn handle(
         handled = effect::after(&mut call, &**hook, handled);
     }
 
+    let mut handled = take_time(&mut call, handled);
     let reached = breakpoint::check(&mut call, &mut handled);
     match conclude(call, handled) {
         Err(Failure::Fatal(error)) => Err(error),
         _ => reached.map_or(Ok(()), Err),
     }
+}
+
+/// Lets the sender wait for a transfer within its machine. The receiver has the bytes at once.
+fn take_time(call: &mut Call, handled: Handled) -> Handled {
+    let length = call.tracee.settle_network(call.cluster) + call.copied as u64;
+    let now = call.clock().now();
+    let Some(thread) = call.tracee.threads.get_mut(&call.number) else { return handled };
+
+    thread.spin.work += length;
+    if let (1.., Ok(Outcome::Return(result))) = (length, &handled)
+        && let Some(end) = thread.spin.pay_for_work(now)
+    {
+        return Ok(Outcome::ReturnAfter(*result, Wait::work(end)));
+    }
+    handled
 }
 
 /// Recognizes the errors that only an overlay gives. No fault of a disk gives them for these calls.

@@ -10,6 +10,8 @@ pub(crate) mod descriptor;
 mod emptied;
 mod exec;
 mod go;
+mod held_files;
+mod job_control;
 mod spin;
 pub(crate) mod stdio;
 pub(crate) mod thread;
@@ -22,6 +24,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::libc;
 use nix::sys::ptrace;
@@ -41,9 +44,9 @@ use self::stdio::Stdio;
 pub use self::stdio::Streams;
 use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
-use crate::abi::Fd;
+use crate::abi::{Fd, MILLISECOND};
 use crate::breakpoint::Breakpoint;
-use crate::clock::Clock;
+use crate::clock::{self, Clock};
 use crate::cluster::{Cluster, Notice, Recipient};
 use crate::command::Command;
 use crate::error::Error;
@@ -51,6 +54,10 @@ use crate::hook::Hook;
 use crate::init::Child;
 use crate::sys::{self, Resume, Status, Stop};
 use crate::vdso::Vdso;
+
+/// The time that the start of a program takes in a test. Without it, the files that two steps of a
+/// script write would be equally old, and `make` would see no change.
+const EXEC_TIME: u64 = MILLISECOND;
 
 /// Maximum numbers of processes and threads that a program has at one time.
 const PROCESSES_MAX: usize = 200;
@@ -66,9 +73,20 @@ pub(crate) struct Tracee {
     pub(crate) threads: BTreeMap<Number, Thread>,
     pub(crate) processes: BTreeMap<Number, Process>,
     pub(crate) descriptions: Descriptions,
+    /// The sockets that blocked calls keep open.
+    held_sockets: Vec<DescriptionId>,
     pub(crate) aio: Aio,
     pub(crate) stdio: Stdio,
     pub(crate) may_keep_data: bool,
+    pub(crate) is_test: bool,
+    /// The real processor time for which its threads have computed since one was first preempted.
+    pub(crate) preempted_for: Option<Duration>,
+    /// Whether `SIGSTOP` or `SIGCONT` may be pending for one of its processes.
+    pub(crate) may_stop_or_continue: bool,
+    /// Whether it has opened a pseudo-terminal. Those send signals that the tracer does not see.
+    pub(crate) has_terminal: bool,
+    /// The time on the clock of its machine up to which its processor time is counted.
+    charged_until: u64,
     pub(crate) hook: Option<Arc<dyn Hook>>,
     pub(crate) breakpoint: Option<Breakpoint>,
     pub(crate) traceback: Option<Traceback>,
@@ -102,6 +120,8 @@ pub(crate) struct Process {
     /// Its emulated descriptors.
     pub(crate) descriptors: BTreeMap<Fd, DescriptionId>,
     pub(crate) timers: BTreeMap<TimerId, SignalTimer>,
+    /// The virtual time that all its threads have spent at work.
+    pub(crate) cpu_clock: Clock,
     pub(crate) vdso: Option<Vdso>,
     pub(crate) runtime: Runtime,
     pub(crate) errors: ErrorSignals,
@@ -119,6 +139,7 @@ impl Process {
             inner_id,
             descriptors: BTreeMap::new(),
             timers: BTreeMap::new(),
+            cpu_clock: Clock::default(),
             vdso: None,
             runtime: Runtime::Unknown,
             errors: ErrorSignals::default(),
@@ -130,6 +151,9 @@ impl Process {
 
     /// Copies one of its descriptors. Calls on the copy act on the same open file.
     pub(crate) fn copy(&self, fd: Fd) -> rustix::io::Result<OwnedFd> {
+        if fd < 0 {
+            return Err(rustix::io::Errno::BADF);
+        }
         pidfd_getfd(&self.pidfd, fd, PidfdGetfdFlags::empty())
     }
 }
@@ -144,6 +168,7 @@ impl Tracee {
     ) -> Result<Self, Error> {
         let inner_id = Status::of(child.pid).inner_id();
         cluster.machines[machine].last_pid = inner_id;
+        cluster.machines[machine].note_start(inner_id);
 
         let mut tracee = Self {
             name: command.name.clone(),
@@ -151,9 +176,15 @@ impl Tracee {
             threads: BTreeMap::from([(MAIN, Thread::new(child.pid, inner_id, MAIN))]),
             processes: BTreeMap::from([(MAIN, Process::new(child.pid, inner_id)?)]),
             descriptions: Descriptions::default(),
+            held_sockets: Vec::new(),
             aio: Aio::default(),
             stdio: Stdio::new(child, command)?,
             may_keep_data: command.may_keep_data,
+            is_test: command.is_test,
+            preempted_for: None,
+            may_stop_or_continue: false,
+            has_terminal: false,
+            charged_until: 0,
             hook: command.hook.clone(),
             breakpoint: command.breakpoint.clone(),
             traceback: None,
@@ -180,6 +211,52 @@ impl Tracee {
     pub(crate) fn is_halted(&self) -> bool {
         self.hook.as_ref().is_some_and(|hook| hook.is_halted())
             || self.traceback.as_ref().is_some_and(|traceback| traceback.is_complete)
+    }
+
+    /// Adds the time that has passed to the CPU clocks of the threads that were at work meanwhile.
+    pub(crate) fn charge_work(&mut self, now: u64) {
+        let since = std::mem::replace(&mut self.charged_until, now);
+        for thread in self.threads.values_mut().filter(|thread| !thread.is_stopped) {
+            let until = match thread.wait {
+                Some(Wait { is_work: true, deadline: Some(end), .. }) => now.min(clock::due(end)),
+                Some(Wait { event: Event::Yield, .. }) => now,
+                _ => continue,
+            };
+            let process = self.processes.get_mut(&thread.process).expect("the process lives");
+            thread.cpu_time += until.saturating_sub(since);
+            process.cpu_clock.pass(until.saturating_sub(since));
+        }
+    }
+
+    /// Ends the waits for some events.
+    pub(crate) fn wake_all(&mut self, has_happened: impl Fn(&Event) -> bool) {
+        for thread in self.threads.values_mut() {
+            if thread.awaited().is_some_and(&has_happened) {
+                thread.wake(WakeReason::Event);
+            }
+        }
+    }
+
+    /// Notes that any of its threads may have got a signal.
+    pub(crate) fn alert_all(&mut self) {
+        self.threads.values_mut().for_each(Thread::alert);
+    }
+
+    /// Lets the epoll instances note the files that have become ready, so that they keep the order.
+    pub(crate) fn queue_ready_files(&self, cluster: &Cluster) {
+        let Some(thread) = self.threads.values().next() else { return };
+        for epoll in self.descriptions.epolls() {
+            self.poller(thread, cluster).queue_ready(epoll);
+        }
+    }
+
+    /// Delivers what the program has sent within its machine. Returns the nanoseconds that it took.
+    pub(crate) fn settle_network(&self, cluster: &mut Cluster) -> u64 {
+        let cost = cluster.network.as_mut().map_or(0, |network| network.settle().as_nanos() as u64);
+        if cost > 0 {
+            self.queue_ready_files(cluster);
+        }
+        cost
     }
 
     /// Mixes random bits into all further draws.
@@ -280,6 +357,8 @@ impl Tracee {
         let ended = self.threads.extract_if(.., |_, thread| thread.pid == pid).next();
         let (_, Thread { process: number, .. }) = ended.expect("the thread was ours");
         self.wake_changed_futexes();
+        self.wake_all(|event| matches!(event, Event::Sibling));
+        self.release_held_sockets(cluster);
         if self.processes[&number].pid != pid {
             return;
         }
@@ -298,21 +377,21 @@ impl Tracee {
 
         cluster.notices.insert(Notice::ProcessEnded { machine: self.machine });
         self.release_parent(number);
-        for thread in self.threads.values_mut() {
-            thread.alert();
-            if matches!(thread.awaited(), Some(Event::Child)) {
-                thread.wake(WakeReason::Event);
-            }
-        }
+        self.tell_parents();
+
+        // The kernel continues the stopped members of a process group that is now an orphan.
+        self.may_stop_or_continue |= self.threads.values().any(|thread| thread.is_stopped);
+    }
+
+    /// Notes that a process has ended, stopped or continued.
+    fn tell_parents(&mut self) {
+        self.alert_all();
+        self.wake_all(|event| matches!(event, Event::Child));
     }
 
     /// Wakes the thread that has created a process with `vfork`.
     fn release_parent(&mut self, child: Number) {
-        for thread in self.threads.values_mut() {
-            if matches!(thread.awaited(), Some(Event::Exec(awaited)) if *awaited == child) {
-                thread.wake(WakeReason::Event);
-            }
-        }
+        self.wake_all(|event| matches!(event, Event::Exec(awaited) if *awaited == child));
     }
 
     /// Adds the thread or the process that a thread has created.
@@ -333,8 +412,13 @@ impl Tracee {
         if status.is_main_thread() {
             let original = self.processes.get_mut(&process).expect("the process lives");
             original.may_have_children = true;
+            cluster.machines[self.machine].note_start(status.inner_id());
+
+            let mut timers = original.timers.clone();
+            timers.retain(|id, _| matches!(id, TimerId::CpuLimit(_)));
             let copy = Process {
                 descriptors: original.descriptors.clone(),
+                timers,
                 vdso: original.vdso,
                 ..Process::new(pid, status.inner_id())?
             };
@@ -350,6 +434,7 @@ impl Tracee {
         }
         let mut thread = Thread::new(pid, status.inner_id(), process);
         thread.clock_reads = self.thread(parent).clock_reads.inherited();
+        thread.affinity = self.thread(parent).affinity;
         self.threads.insert(number, thread);
         self.wait_for(number, cluster)?;
 
@@ -364,13 +449,19 @@ impl Tracee {
 
     /// Follows the `exec` of a thread.
     pub(crate) fn on_exec(&mut self, number: Number, cluster: &mut Cluster) {
-        let owner = self.thread(number).process;
+        let Thread { process: owner, affinity, .. } = *self.thread(number);
         self.release_parent(owner);
+        let takes_time = self.is_test && self.processes.len() > 1;
         let process = self.processes.get_mut(&owner).expect("the process lives");
 
         // The thread takes the id of its process, whose other threads are gone.
         self.threads.retain(|_, thread| thread.process != owner);
-        self.threads.insert(number, Thread::new(process.pid, process.inner_id, owner));
+        let now = cluster.machines[self.machine].time.now();
+        let wait = takes_time.then(|| Wait::work(now + EXEC_TIME));
+        let mut thread =
+            Thread { affinity, wait, ..Thread::new(process.pid, process.inner_id, owner) };
+        thread.clock_reads.is_always_wide = self.is_test;
+        self.threads.insert(number, thread);
 
         // The kernel knows which descriptors had `FD_CLOEXEC`.
         cluster.copies.close_all(process.pid);
@@ -382,8 +473,8 @@ impl Tracee {
             }
         }
 
-        // An `exec` deletes POSIX timers, and keeps the alarm.
-        process.timers.retain(|id, _| *id == TimerId::Alarm);
+        // An `exec` deletes POSIX timers, and keeps the others.
+        process.timers.retain(|id, _| !matches!(id, TimerId::Posix(_)));
         self.aio.forget(process.pid);
         process.runtime = Runtime::Unknown;
 

@@ -16,7 +16,7 @@ use crate::capture::Capture;
 use crate::cluster::{Cluster, Copies, Crashes, Notice, PassedSockets};
 use crate::command::Command;
 use crate::config::{Config, Machine};
-use crate::error::Error;
+use crate::error::{Error, Liberty};
 use crate::files::Files;
 use crate::footprint::{Footprint, Paths, is_of_kernel};
 use crate::init::Filters;
@@ -166,6 +166,7 @@ impl Tracer {
             opened: BTreeSet::new(),
             dispensable: BTreeSet::new(),
             denied: BTreeSet::new(),
+            liberties: BTreeSet::new(),
             refusal: None,
             crash_places: BTreeMap::new(),
             footprint: config.records_footprint.then(Paths::default),
@@ -314,6 +315,10 @@ impl Tracer {
                             TraceeError { tracee: id, machine: tracee.machine, error }
                         })?
                     }
+                    Notice::JobControl => {
+                        tracee.may_stop_or_continue = true;
+                        true
+                    }
                     Notice::SharedFutex => tracee.wake_changed_futexes(),
                     Notice::ProcessEnded { .. } => true,
                 };
@@ -454,9 +459,7 @@ impl Tracer {
         for process in job.tracee.processes.values() {
             sys::kill(process.pid, libc::SIGTERM);
         }
-        for thread in job.tracee.threads.values_mut() {
-            thread.alert();
-        }
+        job.tracee.alert_all();
         job.has_events = true;
     }
 
@@ -512,6 +515,11 @@ impl Tracer {
     /// The first change that an overlay has refused, although the host would allow it.
     pub fn refusal(&self) -> Option<root::Refusal> {
         self.cluster.refusal
+    }
+
+    /// The ways in which the run has departed from Linux so far, besides denied calls.
+    pub fn liberties(&self) -> &BTreeSet<Liberty> {
+        &self.cluster.liberties
     }
 
     /// The system calls that were denied to any program so far.

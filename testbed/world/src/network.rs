@@ -47,7 +47,7 @@ pub use self::mailbox::Received;
 pub use self::middlebox::Exchange;
 use self::middlebox::Hold;
 pub use self::options::Options;
-pub use self::packet::{Body, MSS, Packet, Segment};
+pub use self::packet::{Body, IpFields, MSS, Packet, Segment};
 use self::route::Route;
 pub use self::socket::{Family, Protocol, SocketId};
 use self::socket::{Owner, Socket, State};
@@ -57,9 +57,10 @@ use self::storm::StormDetector;
 pub use self::table::SocketEntry;
 use crate::{Flows, Link, Queue};
 
-/// Time that a packet takes within a host. Without it, two programs that talk to each other would
-/// keep the clock from advancing.
-const LOOPBACK_LATENCY: Duration = Duration::from_micros(50);
+/// A packet within a host arrives at once, and takes this much of its sender's time. Without that,
+/// two programs that talk to each other would keep the clock from advancing.
+const LOOPBACK_COST: Duration = Duration::from_micros(20);
+const LOOPBACK_BYTES_PER_NANOSECOND: u64 = 2;
 
 #[derive(Debug)]
 enum Event {
@@ -83,8 +84,8 @@ pub struct Network {
     connections_created: u64,
     events: Queue<Event>,
     woken: BTreeSet<Ipv4Addr>,
-    /// Whether packets are sent in reaction to an event, and not by a program.
-    is_reacting: bool,
+    /// Bytes that have arrived within hosts.
+    looped_bytes: u64,
     storms: StormDetector,
     flows: Flows<Ipv4Addr>,
     holds: Vec<Hold>,
@@ -119,7 +120,6 @@ impl Network {
 
     /// Delivers the packets and runs the timers that are due until `now`.
     pub fn advance(&mut self, now: Duration) {
-        self.is_reacting = true;
         while let Some((time, event)) = self.events.pop_until(now) {
             self.now = self.now.max(time);
             self.version += 1;
@@ -131,8 +131,20 @@ impl Network {
                 }
             }
         }
-        self.is_reacting = false;
         self.now = self.now.max(now);
+    }
+
+    /// Delivers what programs have just sent within their hosts, as Linux does before their calls
+    /// return. Returns the processor time that this takes.
+    pub fn settle(&mut self) -> Duration {
+        if self.next_event().is_none_or(|next| next > self.now) {
+            return Duration::ZERO;
+        }
+
+        let before = self.looped_bytes;
+        self.advance(self.now);
+        let bytes = self.looped_bytes - before;
+        LOOPBACK_COST + Duration::from_nanos(bytes / LOOPBACK_BYTES_PER_NANOSECOND)
     }
 
     /// The time at which [`Self::advance`] has something to do next.
@@ -156,6 +168,7 @@ impl Network {
     /// closes the host's sockets.
     pub fn power_off(&mut self, host: Ipv4Addr) {
         self.host_mut(host).is_powered = false;
+        self.host_mut(host).time_wait.clear();
         self.drive_all(host, Connection::abort);
     }
 
@@ -210,7 +223,7 @@ impl Network {
         let mut context = Context::new(host.uptime(self.now), &socket.options, uplink);
         let was_closed = connection.is_closed();
         let result = step(connection, &mut context);
-        let Context { segments, wakes, written, received, .. } = context;
+        let Context { segments, wakes, enters_time_wait, written, received, .. } = context;
 
         // A socket has one event in the queue, for the earliest of its timers.
         let deadline = connection.deadline(&socket.options).and_then(|due| host.run_time(due));
@@ -228,13 +241,16 @@ impl Network {
         if connection.is_closed() && !was_closed {
             host.connections.remove(&(local, peer));
         }
+        if enters_time_wait {
+            host.time_wait.insert(local, self.now);
+        }
         let is_garbage =
             connection.is_closed() && matches!(socket.owner, Owner::Nobody | Owner::Handshake(_));
 
         if let Some(received) = received {
             self.journal.on_received(received, self.now);
         }
-        if let Some(written) = written.filter(|_| from != to) {
+        if let Some(written) = written.filter(|_| from != to && self.hosts.contains_key(&to)) {
             let path = Path { from, to, source: local, destination: peer };
             self.note_write(path, written, segments.is_empty());
         }
@@ -278,14 +294,14 @@ impl Network {
 
         let now = self.now;
         if packet.from == packet.to {
-            // Linux completes a handshake on loopback within `connect`, and programs rely on it.
-            let latency = if self.is_reacting { Duration::ZERO } else { LOOPBACK_LATENCY };
             self.record(&packet);
-            if let Some(time) = self.route(packet.from, packet.to).loop_back(&packet, now + latency)
-            {
-                self.events.schedule(time, Event::Arrival(packet, None));
+            if self.route(packet.from, packet.to).admit(&packet) {
+                self.events.schedule(now, Event::Arrival(packet, None));
             }
             return;
+        }
+        if !self.hosts.contains_key(&packet.to) {
+            return self.record(&packet);
         }
 
         for part in self.route(packet.from, packet.to).split(packet, now) {
@@ -312,8 +328,9 @@ impl Network {
     }
 
     fn wake(&mut self, id: SocketId) {
+        let version = self.version + 1;
         let socket = self.socket_mut(id);
-        socket.wakeups += 1;
+        socket.wakeups = version;
         if socket.owner == Owner::Program {
             let host = socket.host;
             self.woken.insert(host);

@@ -99,6 +99,10 @@ const TOOLS: &[Tool] = &[
         name: "tried servers",
         probe: "command -v micromamba && dpkg -s $(examples/servers/tried.py --packages all)",
     },
+    Tool {
+        name: "third-party suites",
+        probe: "command -v micromamba && dpkg -s $(testbed/tracer/suites/compare.py --packages)",
+    },
     Tool { name: "promtool", probe: "command -v promtool" },
     Tool { name: "user namespaces", probe: "unshare -Urmpf --kill-child true" },
 ];

@@ -1,5 +1,7 @@
 //! The command after `--`, which is the workload unless `--bin` takes it as its arguments.
 
+mod build;
+
 use std::path::Path;
 
 use clap::Args;
@@ -8,6 +10,8 @@ use testbed::installed::search_path;
 use testbed::spec::system::NodeCommand;
 use testbed::units::HumanDuration;
 use testbed::workload::templates::Templates;
+
+pub(super) use self::build::build;
 
 /// The command, and its flag.
 #[derive(Clone, Debug, Default, Args)]
@@ -31,7 +35,7 @@ pub(super) fn templates(words: &[String]) -> Result<Option<Templates>, Error> {
     Templates::read(dir.as_ref()).map(Some).map_err(|error| Error::Usage(error.to_string()))
 }
 
-/// Refuses a command that cannot run, or that would compile its tests in every run.
+/// Refuses a command that cannot run.
 pub(super) fn check(words: &[String]) -> Result<(), Error> {
     let program = &words[0];
     let refuse = |why: &str| Err(Error::Usage(format!("cannot run {program}: {why}")));
@@ -50,21 +54,5 @@ pub(super) fn check(words: &[String]) -> Result<(), Error> {
             "it is not in PATH; install it, or correct its name".to_owned()
         });
     }
-
-    let tool = Path::new(program).file_name().unwrap_or_default().to_string_lossy();
-    let verb = words[1..].iter().find(|word| !word.starts_with(['+', '-']));
-    let verb = verb.map_or("", String::as_str);
-    let build = match (&*tool, verb) {
-        ("go", "test") => "`go test -c -o my.test`, and put `./my.test` after the --",
-        ("go", "run") => "`go build`, and put the program after the --",
-        ("cargo", "test" | "t" | "nextest") => {
-            "`cargo test --no-run`, and put a program that it lists after the --"
-        }
-        ("cargo", "run" | "r") => "`cargo build`, and put the program after the --",
-        _ => return Ok(()),
-    };
-    Err(Error::Usage(format!(
-        "`{tool} {verb}` would compile within each run, and its caches would keep a seed from \
-         repeating; build first with {build}"
-    )))
+    Ok(())
 }

@@ -278,6 +278,7 @@ impl Selection {
         Ok(Some(CommandLine {
             words: self.command.arguments.clone(),
             templates,
+            built: super::command::build(&self.command.arguments, &self.program.env)?,
             environment: self.program.env.clone(),
             timeout,
         }))

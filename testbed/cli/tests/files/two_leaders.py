@@ -32,14 +32,16 @@ def serve(own, addresses):
             heard = time.time()
         if listener in ready:
             with listener.accept()[0] as peer:
-                peer.recv(99)
+                request = peer.recv(99)
+                if request.startswith(b"<") and len(request) < 48:
+                    peer.recv(99)
                 reply = f"ok {own}" if leader == own else f"moved {addresses[leader - 1]}"
                 peer.send(reply.encode())
 
 
 def ask(address):
     with socket.create_connection((address, 7000)) as server:
-        server.send(b"?")
+        server.send(HOSTILE[0][:48])  # A heartbeat need not be near the violation.
         word, rest = server.makefile().read().split()
     return 1000 + int(rest) if word == "ok" else ask(rest)
 

@@ -115,8 +115,9 @@ fn reasons_not_to_run_have_types() {
     assert!(matches!(error(missing.command("true", &[])), Error::NotInstalled { .. }));
 
     site.write("x.toml", SCENARIO);
-    let stops_itself = Test::node("sh", &["-c", "kill -STOP $$"]).scenario(site.path("x.toml"));
-    assert!(matches!(error(stops_itself), Error::NeedsRealTime { .. }));
+    let has_socket =
+        Test::node("bash", &["-c", ": > /dev/tcp/127.0.0.1/80"]).scenario(site.path("x.toml"));
+    assert!(matches!(error(has_socket), Error::NeedsRealTime { .. }));
 }
 
 /// Logs the first operation of each run to a file, which the first run opens.

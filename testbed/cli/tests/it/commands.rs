@@ -105,7 +105,6 @@ fn mistakes_are_usage_errors() {
     site.line("run -- no-such-program").explains(2, &[]);
     site.line("run no-faults -s store.toml").explains(2, &[]);
     shell(&site, "", "no-such-program").explains(2, &[]);
-    shell(&site, "", "bash -c 'echo > /dev/tcp/192.0.2.1/80'").assert(2, &["outside the run"]);
 
     // Text is no evidence of a mistake.
     shell(&site, "", "getent hosts example.com; echo wrong sum; false")
@@ -151,12 +150,140 @@ fn race_of_rust_test_gets_a_seed() {
 }
 
 #[test]
-#[ignore = "nightly, needs Go and Node.js and Java"]
+#[ignore = "long, needs Go and Node.js and Java"]
 fn race_of_go_test_gets_a_seed() {
-    let site = example("cache_test.go", "go test -c -o cache.test cache_test.go");
+    let build = "echo module flaky > go.mod; mkdir .fixed
+                 sed 's/TestRacy/testOld/; s/TestFixed/TestRacy/' *.go > .fixed/cache_test.go";
+    let site = example("cache_test.go", build);
     let parts = ["TestRacy fails", "want 12"];
-    find_and_fix(&site, "-- ./cache.test", &parts, "-- ./cache.test -test.run Fixed");
-    site.line("run -- go test").assert(2, &["go test -c"]);
+    find_and_fix(&site, "-- go test ./...", &parts, "-- go test .fixed/cache_test.go");
+
+    site.line("run --seed 1 -- go test -run Nothing").assert(3, &[]);
+    site.write("broken.go", "package");
+    site.line("run -- go test").assert(2, &["broken.go"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn cargo_builds_outside_the_run_and_tests_within_it() {
+    let site = Site::new();
+    let library = r#"
+        //! ```should_panic
+        //! assert!(!tiny::works("panic"));
+        //! ```
+        //! ```
+        //! assert!(tiny::works("doc"));
+        //! ```
+        pub fn works(part: &str) -> bool {
+            std::fs::copy("Cargo.toml", std::env::var("CARGO_PKG_NAME").unwrap()).unwrap();
+            std::thread::sleep(std::time::Duration::from_secs(100));
+            std::env::var("BROKEN").unwrap() != part
+        }
+
+        #[test]
+        fn unit() {
+            assert!(works("unit"));
+        }"#;
+    site.write("lib.rs", library);
+
+    // From 2024 on, doc tests share one program. The toolchain may be in the home of root.
+    for edition in [2021, 2024] {
+        let package = format!("package = {{ name = 'tiny', edition = '{edition}' }}");
+        site.write("Cargo.toml", &format!("{package}\nlib.path = 'lib.rs'"));
+
+        for (broken, code) in [("none", 0), ("unit", 1), ("doc", 1), ("panic", 1)] {
+            site.privileged_shell(&format!(
+                "unset CARGO_TARGET_DIR; PATH=$(dirname '{}'):$PATH
+                 bin/splitbrain run --seed 1 --env BROKEN={broken} -- cargo test -q",
+                env!("CARGO")
+            ))
+            .assert(code, &[]);
+        }
+    }
+    assert!(!site.path("tiny").exists());
+}
+
+/// Regression: a thread that was alone was never held back.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn race_with_a_timer_gets_a_seed() {
+    let site = Site::new();
+    let test = "from time import *\nend = time() + 0.03\nfor _ in range(3): sleep(0.005)\n";
+    site.write("test.py", &format!("{test}assert time() < end"));
+
+    site.line("run no-faults --seed 1 -- python3 -S test.py").assert(0, &[]);
+    site.line("soak --start 1 --runs 60 --fail-fast --no-shrink -- python3 -S test.py")
+        .fails(&["exit_code"], &[]);
+}
+
+/// Regression: no hold came after a call that wakes a thread.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn thread_is_overtaken_by_one_that_it_wakes() {
+    let site = Site::new();
+    let program = "
+        #include <pthread.h>
+        #include <semaphore.h>
+        #include <stdlib.h>
+        #include <unistd.h>
+
+        sem_t started;
+        _Atomic int is_ready;
+
+        void *work(void *none) { sem_post(&started); is_ready = 1; return none; }
+
+        int main(int count, char **words) {
+            pthread_t worker;
+            pthread_create(&worker, 0, work, 0);
+            sem_wait(&started);
+            usleep(1000 * atoi(words[1]));
+            return !is_ready;
+        }";
+    site.write("x.c", program);
+    site.privileged_shell("cc x.c").assert(0, &[]);
+
+    let soak = "soak --start 1 --fail-fast --no-shrink";
+    site.line(&format!("{soak} --runs 100 -- ./a.out 1")).fails(&["exit_code"], &[]);
+    site.line(&format!("{soak} --runs 20 --out fixed -- ./a.out 500")).assert(0, &[]);
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn failure_names_an_outside_address() {
+    shell(&Site::new(), "", "bash -c 'echo > /dev/tcp/192.0.2.1/80'")
+        .fails(&["exit_code"], &["192.0.2.1:80, which is outside the run"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn leak_check_is_refused_and_not_dropped() {
+    let site = Site::new();
+    site.line("run --seed 1 --env ASAN_OPTIONS=detect_leaks=1 -- true").assert(2, &["ptrace"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn endless_loop_leaves_its_stack_and_its_log() {
+    let mut site = Site::new();
+    site.gdb = "gdb";
+    site.write("x.c", "int main() { for (long i = 0;; i++) __builtin_ia32_pause(); }");
+    site.privileged_shell("cc x.c").assert(0, &[]);
+
+    let ended = shell(&site, "", "echo started; ./a.out");
+    ended.assert(2, &["| started"]);
+    let stacks = site.path(ended.after("the logs are in ")).join("stacks.txt");
+    assert!(std::fs::read_to_string(stacks).unwrap().contains("main"));
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn address_sanitizer_finds_only_what_is_there() {
+    let site = Site::new();
+    site.write("x.c", "int main(int count) { char all[2] = {0}; return all[count]; }");
+    site.privileged_shell("cc -fsanitize=address x.c").assert(0, &[]);
+
+    shell(&site, "", "./a.out").assert(0, &[]);
+    shell(&site, "", "./a.out beyond").fails(&["exit_code"], &[]);
 }
 
 #[test]

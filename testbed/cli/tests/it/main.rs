@@ -54,6 +54,7 @@ mod soak_page;
 mod split_brain;
 mod stacks;
 mod starts;
+mod suites;
 mod systems;
 mod templates;
 #[path = "../../../../examples/workload/tickets.rs"]

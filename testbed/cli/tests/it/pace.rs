@@ -15,8 +15,8 @@ struct Program {
     /// Multiplies all its timeouts by `FACTOR`.
     slower: Patch,
     bug: Patch,
-    /// A check that the bug violates.
-    check: &'static str,
+    /// The checks that the bug can violate.
+    checks: &'static [&'static str],
 }
 
 const WORKERS: &str = r#"
@@ -33,7 +33,7 @@ requests.set.read = { get = "/" }
 "#;
 
 /// Each soak changes the program in place, so this also shows that no outdated pace is used.
-fn assert_same_verdicts(Program { source, flags, slower, bug, check }: Program) {
+fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program) {
     let site = Site::new();
     site.write("node.py", include_str!("../../../../examples/nodes/node.py"));
     site.write("workers.toml", WORKERS);
@@ -53,7 +53,8 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, check }: Program) 
         soak(&correct, 10).assert(0, &[]);
 
         let broken = soak(&patched(&correct, bug), 30);
-        assert!(broken.failed_checks.contains(&check.to_owned()), "{factor}: {}", broken.text);
+        let is_found = broken.failed_checks.iter().any(|check| checks.contains(&&**check));
+        assert!(is_found, "{factor}: {}", broken.text);
     }
 }
 
@@ -68,7 +69,7 @@ fn raft_keeps_its_verdicts() {
             "HEARTBEAT *= FACTOR; ELECTION_TIMEOUT = (FACTOR / 2, FACTOR); node = Node()",
         ],
         bug: ["index = ends[(len(ends) - 1) // 2]", "index = ends[-1]"],
-        check: "linearizable",
+        checks: &["linearizable"],
     });
 }
 
@@ -80,7 +81,7 @@ fn broadcast_keeps_its_verdicts() {
         flags: "-w broadcast --bin ./program",
         slower: ["every(0.3", "every(0.3 * FACTOR"],
         bug: ["values=batch)", "values=batch); missing.clear()"],
-        check: "no_lost_write",
+        checks: &["no_lost_write"],
     });
 }
 
@@ -92,7 +93,7 @@ fn counter_keeps_its_verdicts() {
         flags: "-w g-counter --bin ./program",
         slower: ["every(0.5", "every(0.5 * FACTOR"],
         bug: ["sum(node.load())", "max(node.load(), default=0)"],
-        check: "no_lost_write",
+        checks: &["no_lost_write"],
     });
 }
 
@@ -104,7 +105,7 @@ fn worker_keeps_its_verdicts() {
         flags: "-s workers.toml",
         slower: ["SECOND = 1.0", "SECOND = FACTOR"],
         bug: [r#"lrange("jobs", 0, -1)"#, r#"lpop("jobs", 1000) or []"#],
-        check: "no_lost_write",
+        checks: &["no_lost_write"],
     });
 }
 
@@ -116,7 +117,7 @@ fn etcd_keeps_its_verdicts() {
         flags: "-s etcd -w set --set program=./program",
         slower: [r#""$@""#, r#""$@" --heartbeat-interval FACTOR00 --election-timeout FACTOR000"#],
         bug: ["exec etcd", "exec etcd --unsafe-no-fsync"],
-        check: "node_stopped",
+        checks: &["node_stopped", "no_lost_write"],
     });
 }
 

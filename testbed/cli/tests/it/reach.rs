@@ -2,6 +2,8 @@
 //!
 //! Regression: a log or a pid file within reach turned each of these into a pass.
 
+use std::os::unix::fs::PermissionsExt;
+
 use crate::program::{Ended, Site};
 
 const POWER_LOSS: &str = "power_loss = 'all'";
@@ -135,13 +137,23 @@ fn noise_does_not_stand_in_for_what_a_fault_aims_at() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn machine_without_data_is_normal() {
-    let start = "cat {shared}/given | tee /dev/null /dev/stderr /tmp/x /dev/shm/x /proc/self/comm
+    let start = "cat {shared}/given | tee /dev/null /dev/stderr /tmp/$$ /dev/shm/$$ /proc/self/comm
                  mkdir work; echo x > work/a; mv work/a work/b; mv work done; rm -r done
                  mkdir -p __pycache__; echo x > __pycache__/a.pyc
                  mkfifo {shared}/pipe {dir}/pipe; echo x >> {dir}/n1.log";
     for fault in [POWER_LOSS, REPLACED] {
         Case { start, fault, then: QUIET, ..CASE }.run().assert(0, &[]);
     }
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn power_loss_misses_a_temporary_file_of_the_host() {
+    let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+    file.as_file().set_permissions(PermissionsExt::from_mode(0o666)).unwrap();
+
+    let start = &format!("echo x > {}", file.path().display());
+    Case { start, ..CASE }.assert_misses(&format!("/splitbrain/host{}", file.path().display()));
 }
 
 #[test]
@@ -177,6 +189,6 @@ fn private_files_never_survive_a_replacement_unnoticed() {
     for command in [CASE.command, "run --seed 1 --backend local"] {
         let case = Case { command, fault: REPLACED, ..CASE };
         Case { start: "echo x >> /var/lib/db", ..case }.run().assert(3, &["/var/lib/db"]);
-        Case { start: "mkdir /tmp/db || exit 1", ..case }.run().assert(0, &[]);
+        Case { start: "mkdir /tmp/my-server || exit 1", ..case }.run().assert(0, &[]);
     }
 }

@@ -113,7 +113,7 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 #[test]
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_needs_the_flag() {
-    let site = site("test -d /sys/module || ipcmk --queue; sleep 600");
+    let site = site("test -d /sys/module || exec unshare --user true; sleep 600");
     site.line("run short.toml --system mine.toml --real-time").fails(&["no_lost_write"], &[]);
 
     for command in [
@@ -124,7 +124,7 @@ fn system_that_starts_only_in_real_time_needs_the_flag() {
         "repeats short.toml",
     ] {
         let ended = site.line(&format!("{command} --system mine.toml"));
-        ended.assert(2, &["msgget", "--real-time"]);
+        ended.assert(2, &["unshare", "--real-time"]);
     }
 }
 

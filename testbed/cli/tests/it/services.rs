@@ -92,7 +92,7 @@ fn durable_service_survives_every_fault_that_keeps_its_data() {
 fn power_loss_of_a_stateless_node_is_conclusive() {
     // The power loss reaches /tmp, which it empties, but not {shared}.
     let shared = "{shared}/{name}";
-    for (file, then, code) in [(shared, "rm $f", 0), (shared, "mv $f $f.y", 3), ("/tmp/x", ":", 0)]
+    for (file, then, code) in [(shared, "rm $f", 0), (shared, "mv $f $f.y", 3), ("/tmp/$$", ":", 0)]
     {
         let script = format!("sleep 0.7; f={file}; echo x > $f; {then}");
         let site = site(&[DURABLE, ("echo x > {dir}/data/x", &script)]);

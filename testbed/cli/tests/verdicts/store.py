@@ -4,6 +4,7 @@
 import json
 import os
 import sys
+import time
 
 FLAW = "none"
 
@@ -20,6 +21,11 @@ log.seek(0)
 elements = {int(line) for line in log if line.endswith("\n")}
 if FLAW == "never-recovers" and elements:
     sys.exit(1)
+if FLAW.startswith("crashes") and elements:
+    if FLAW == "crashes-in-two-ways" and os.uname().nodename == "n2":
+        time.sleep(0.5)
+        raise ValueError("the new bug")
+    raise KeyError("the old bug")
 
 
 def add(element):

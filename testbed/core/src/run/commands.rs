@@ -193,8 +193,11 @@ impl<'a> Commands<'a> {
         let output = Output::new(&command.output());
         let (tests, failed, has_none) = match command.junit() {
             Some(tests) => {
-                let failed = output.explain(&tests).into_iter().next();
-                let has_none = tests.iter().all(|test| test.status == TestStatus::Skipped);
+                let failed = tests.iter().find(|test| test.status == TestStatus::Failed).cloned();
+
+                // A script may have started other runners than the one whose report is left.
+                let has_none = tests.iter().all(|test| test.status == TestStatus::Skipped)
+                    && !output.counts_a_pass();
                 (tests, failed, has_none)
             }
             None => {

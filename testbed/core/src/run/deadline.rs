@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
-use checker::{Event, EventKind, Evidence, Guarantee, History, Operation, Verdict};
+use checker::{Event, EventKind, Evidence, Guarantee, History, Operation, Value, Verdict};
 
 use super::result::{RunResult, SeedReport};
 use super::statistics::has_only_reads;
@@ -103,15 +103,37 @@ impl Recovery {
 
     /// Finds out whether a read after the deadline lacks a write from the time of the faults.
     fn late_data(self, data: Data, events: &[Event], history: &History) -> Option<Evidence> {
-        // The first such read of each key at each node takes the place of the final one.
         let mut seen = BTreeSet::new();
-        let mut reads = Vec::from_iter(history.operations());
-        reads.retain(|read| {
-            function_of(read) == Function::READ.name()
-                && read.is_ok()
-                && read.invocation().time > self.due_at
-                && seen.insert((read.node(), history.key(read)))
+        let mut first_reads = Vec::from_iter(history.operations());
+        first_reads.retain(|read| {
+            let seen_before = seen.len();
+            if read.is_ok() && read.invocation().time > self.due_at {
+                seen.extend(keys_read(history, read).into_iter().map(|key| (read.node(), key)));
+            }
+            seen.len() > seen_before
         });
+
+        // A read of several keys would replace the earlier reads of some, so it is checked apart.
+        while !first_reads.is_empty() {
+            seen.clear();
+            let apart = first_reads.extract_if(.., |read| {
+                keys_read(history, read).into_iter().all(|key| seen.insert((read.node(), key)))
+            });
+            if let Some(evidence) = self.missing_in(&Vec::from_iter(apart), data, events, history) {
+                return Some(evidence);
+            }
+        }
+        None
+    }
+
+    /// Checks for lost writes, with some reads in place of the final ones.
+    fn missing_in(
+        self,
+        reads: &[&Operation],
+        data: Data,
+        events: &[Event],
+        history: &History,
+    ) -> Option<Evidence> {
         let chosen =
             BTreeSet::from_iter(reads.iter().map(|read| (read.process(), read.invocation().time)));
 
@@ -137,6 +159,22 @@ impl Recovery {
         let why = format!("data was still missing {}", self.after_faults(reads.first()?));
         let witnesses = loss.positions().filter_map(|position| history.invoked_at(position));
         Some(history.evidence(why, witnesses.map(|(_, operation)| operation)))
+    }
+}
+
+/// The keys that an operation shows, if it changes none.
+fn keys_read<'h>(history: &'h History, call: &'h Operation) -> BTreeSet<&'h Value> {
+    let input = call.input();
+    match function_of(call) {
+        "read" => [history.key(call)].into(),
+        "poll" => input.as_map().into_iter().flatten().map(|(key, _)| key).collect(),
+        "txn" if has_only_reads(input) => input
+            .as_list()
+            .into_iter()
+            .flatten()
+            .filter_map(|step| step.as_list()?.get(1))
+            .collect(),
+        _ => BTreeSet::new(),
     }
 }
 

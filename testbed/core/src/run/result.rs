@@ -89,6 +89,8 @@ pub struct RunResult {
     pub interference: Option<String>,
     /// The system calls that virtual time has denied to any program.
     pub denied: BTreeSet<String>,
+    /// The other ways in which virtual time has departed from Linux, as sentences.
+    pub liberties: Vec<String>,
     /// The state of the servers that were restarted. It becomes a note if the cluster is stuck.
     pub restarted: Option<String>,
     /// Other artifacts to keep, by file name in the run's directory.
@@ -140,13 +142,13 @@ impl RunResult {
             .find_map(|event| event.shard)
     }
 
-    /// Names the denied calls, for the reader of a failure.
-    #[must_use]
-    pub fn note_on_denied_calls(&self) -> Option<String> {
+    /// Says where virtual time has departed from Linux, for the reader of a failure.
+    pub fn notes_on_virtual_time(&self) -> impl Iterator<Item = String> {
         let calls = listed(&self.denied);
-        (!self.denied.is_empty()).then(|| {
+        let denied = (!self.denied.is_empty()).then(|| {
             format!("virtual time has denied {calls}; if a program needs that, use --real-time")
-        })
+        });
+        denied.into_iter().chain(self.liberties.iter().cloned())
     }
 
     /// Removes the copy of the nodes' data, if the run is not saved.

@@ -120,7 +120,7 @@ fn doubt_backend(result: &RunResult, report: &mut SeedReport) {
         other => !other.is_vacuous(),
     };
     let Some(symptom) = Symptom::all(report).find(accuses) else { return };
-    report.notes.extend(result.note_on_denied_calls());
+    report.notes.extend(result.notes_on_virtual_time());
 
     if let Some(interference) = &result.interference {
         let why = symptom.why(report).unwrap_or_default();

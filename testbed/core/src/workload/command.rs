@@ -5,7 +5,7 @@
 
 pub mod templates;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use checker::text::quoted;
@@ -24,6 +24,9 @@ pub struct CommandLine {
     pub words: Vec<String>,
     /// The test templates, if the only word is a directory.
     pub templates: Option<Templates>,
+    /// The shell script that runs in its place, if it compiles its programs. It is in a directory
+    /// with those of them that the compiler does not keep.
+    pub built: Option<PathBuf>,
     /// The variables of `--env`.
     pub environment: Vec<(String, String)>,
     /// `--timeout`, which overrides that of the scenario.

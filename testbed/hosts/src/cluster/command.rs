@@ -47,6 +47,14 @@ pub(super) fn start(
 ) -> io::Result<Box<dyn RunningCommand>> {
     let layout = hosts.layout();
     let mut environment = environment(layout);
+    let mut stated = words.iter().chain(environment.iter().map(|(_, value)| value));
+    if hosts.hardware().is_some() && stated.any(|text| text.contains("detect_leaks=1")) {
+        return Err(io::Error::other(
+            "the leak check needs ptrace, which virtual time uses itself; remove detect_leaks=1, \
+             or pass --backend local",
+        ));
+    }
+
     let reports = Reports::request(hosts, session, &mut environment);
     if layout.scenario().templates().is_some() {
         environment
@@ -55,7 +63,10 @@ pub(super) fn start(
         environment.push(("ANTITHESIS_OUTPUT_DIR".to_owned(), output_dir.display().to_string()));
     }
 
-    let words = Vec::from_iter(words.iter().map(|word| layout.seen_text(word)));
+    let words = match layout.scenario().command().and_then(|command| command.built.as_ref()) {
+        Some(script) => vec!["sh".to_owned(), layout.seen_path(script).display().to_string()],
+        None => Vec::from_iter(words.iter().map(|word| layout.seen_text(word))),
+    };
     let log = layout.log(Endpoint::Clients, Some(&format!("command-{session}")));
     let launch = Launch {
         script: format!("exec {}", shell_line(&words)),

@@ -14,6 +14,7 @@ use testbed::spec::scenario::DiskFault;
 
 use crate::host::Hosts;
 use crate::host::disks::Disks;
+use crate::host::files::OF_TEMPORARY;
 use crate::host::layout::Layout;
 
 /// Maximum number of files that a message names.
@@ -187,9 +188,15 @@ fn describe(layout: &Layout, host: Endpoint, data: &BTreeSet<String>) -> String 
         Some(_) => ("SPLITBRAIN_DATA_DIR", "--scratch '*.pid'"),
         None => ("{dir}/data", "scratch = [\"*.pid\"] in [disk]"),
     };
+
+    // On a host without this file, the fault would have removed it.
+    let leftover = data.iter().find_map(|file| file.strip_prefix(OF_TEMPORARY));
+    let leftover = leftover.map_or(String::new(), |file| {
+        format!("; {file} lasts because your own machine has it or its directory")
+    });
     format!(
-        "the faults of the disk of {host} cannot reach {}; {host} itself must write its data, in \
-         {home}; declare files that hold no data, as with {declaration}",
+        "the faults of the disk of {host} cannot reach {}{leftover}; {host} itself must write its \
+         data, in {home}; declare files that hold no data, as with {declaration}",
         first_few(data)
     )
 }

@@ -5,6 +5,7 @@
 //! ```text
 //! /splitbrain/work/project   the repository around the working directory, or else that directory
 //! /splitbrain/home           the home directory
+//! /splitbrain/built          what `go test` or `cargo test` has built
 //! /splitbrain/host/tmp/X     an entry of /tmp that the system names
 //! ```
 
@@ -24,8 +25,9 @@ use crate::error::{Error, unusable};
 
 pub(crate) const PROJECT: &str = "/splitbrain/work/project";
 pub(crate) const BIN: &str = "/splitbrain/bin";
+const BUILT: &str = "/splitbrain/built";
 const HOME: &str = "/splitbrain/home";
-const OF_TEMPORARY: &str = "/splitbrain/host";
+pub(crate) const OF_TEMPORARY: &str = "/splitbrain/host";
 
 /// Number of the directories between [`PROJECT`] and the root.
 const LEVELS_ABOVE: usize = 2;
@@ -53,6 +55,8 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
     }
     moves.extend(home.clone().map(|home| (home, PathBuf::from(HOME))));
     moves.extend(project.parent().map(|_| (project.to_owned(), PROJECT.into())));
+    let built = scenario.command().and_then(|command| command.built.as_ref()?.parent());
+    moves.extend(built.map(|dir| (dir.to_owned(), BUILT.into())));
     moves.sort_by_key(|(real, _)| real.iter().count());
     for (real, seen) in &moves {
         root.move_to(real, seen);

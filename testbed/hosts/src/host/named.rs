@@ -55,6 +55,7 @@ impl Named {
         }
         if let Some(command) = scenario.command() {
             texts.extend_from_slice(&command.words);
+            texts.extend(command.built.iter().flat_map(fs::read_to_string));
             texts.extend(command.paths().map(|path| path.display().to_string()));
             texts.extend(command.environment.iter().map(|(_, value)| value.clone()));
         }

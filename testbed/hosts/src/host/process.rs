@@ -13,8 +13,8 @@ use nix::unistd::Pid;
 
 use super::strays;
 
-/// Time within which killed processes are gone.
-const KILL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time within which a signal takes effect.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running process in its own process group, so that Ctrl-C in the terminal does not reach it.
 #[derive(Debug)]
@@ -129,15 +129,16 @@ impl Drop for ProcessGroup {
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();
-        wait_for_killed(|| self.is_alive());
+        wait_while(|| self.is_alive());
     }
 }
 
-/// Waits until killed processes are gone. They may hold a port or a file lock for another moment.
+/// Waits until a signal has taken effect. For another moment, a killed process may hold a port or a
+/// file lock, and a stopped one may answer a request.
 #[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
-pub(crate) fn wait_for_killed(mut is_alive: impl FnMut() -> bool) {
+pub(crate) fn wait_while(mut is_pending: impl FnMut() -> bool) {
     let began = Instant::now();
-    while is_alive() && began.elapsed() < KILL_TIMEOUT {
+    while is_pending() && began.elapsed() < SIGNAL_TIMEOUT {
         std::thread::sleep(Duration::from_millis(1));
     }
 }

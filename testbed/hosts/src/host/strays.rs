@@ -61,6 +61,17 @@ pub(crate) fn runs(process: Pid) -> bool {
     family(process).is_some()
 }
 
+/// Whether any thread of some groups and strays has neither stopped nor ended.
+pub(crate) fn has_active_thread(groups: &[Pid], strays: &[Pid]) -> bool {
+    let mut all = all().unwrap_or_default();
+    all.retain(|id, family| groups.contains(&family.group) || strays.contains(id));
+
+    // One that waits for a disk, or for its child of `vfork`, stops before it does anything else.
+    let threads = all.keys().flat_map(|id| fs::read_dir(format!("/proc/{id}/task"))).flatten();
+    let mut stats = threads.flatten().flat_map(|entry| Stat::from_file(entry.path().join("stat")));
+    stats.any(|stat| matches!(stat.state, 'R' | 'S'))
+}
+
 /// Finds the processes outside of `groups` that descend from one inside, or that have the mark of
 /// the host. A daemon has lost its ancestors, and some servers overwrite their environment.
 pub(crate) fn find(host: &Path, groups: &[Pid]) -> Vec<Pid> {

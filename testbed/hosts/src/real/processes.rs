@@ -21,7 +21,7 @@ use crate::host::launch::{Launch, NativeProcess, Process};
 use crate::host::layout::Layout;
 use crate::host::listener::Listener;
 use crate::host::pipes::NodePipes;
-use crate::host::process::{Signal, wait_for_killed};
+use crate::host::process::{Signal, wait_while};
 use crate::host::relay::Relay;
 #[cfg(target_os = "linux")]
 use crate::host::small_disk;
@@ -158,7 +158,7 @@ impl Hosts for Processes {
             self.signal_all(host, processes.as_deref().unwrap_or_default(), Signal::SIGKILL);
 
         // Dropping the servers waits for their groups, but not for these.
-        wait_for_killed(|| strays.iter().any(|stray| strays::runs(*stray)));
+        wait_while(|| strays.iter().any(|stray| strays::runs(*stray)));
         Ok(())
     }
 
@@ -188,7 +188,7 @@ impl Hosts for Processes {
     }
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
-        self.signal_all(host, self.running.lock().get(&host).map_or(&[], Vec::as_slice), signal);
+        self.signal_together(vec![(host, signal)]);
         Ok(())
     }
 
@@ -197,10 +197,10 @@ impl Hosts for Processes {
         let servers = |host| running.get(&host).map_or(&[][..], Vec::as_slice);
 
         // The search for strays takes long, so all of it comes before the first signal.
-        let mut all_strays = Vec::new();
+        let mut recipients = Vec::new();
         for &(host, signal) in &signals {
-            let found = self.find_strays(host, servers(host));
-            all_strays.extend(found.into_iter().map(|stray| (stray, signal)));
+            let groups = Vec::from_iter(servers(host).iter().map(|server| server.process.group()));
+            recipients.push((signal, groups, self.find_strays(host, servers(host))));
         }
 
         for &(host, signal) in &signals {
@@ -208,15 +208,19 @@ impl Hosts for Processes {
                 server.process.signal(signal);
             }
         }
-        let mut killed = Vec::new();
-        for (stray, signal) in all_strays {
-            if kill(stray, signal).is_ok() && signal == Signal::SIGKILL {
-                killed.push(stray);
-            }
+        for (signal, _, strays) in &mut recipients {
+            strays.retain(|stray| kill(*stray, *signal).is_ok());
         }
         drop(running);
 
-        wait_for_killed(|| killed.iter().any(|stray| strays::runs(*stray)));
+        for (signal, groups, strays) in recipients {
+            match signal {
+                Signal::SIGKILL => wait_while(|| strays.iter().any(|stray| strays::runs(*stray))),
+                // One thread takes this signal, and the others run on until it gets a processor.
+                Signal::SIGSTOP => wait_while(|| strays::has_active_thread(&groups, &strays)),
+                _ => {}
+            }
+        }
         signals
     }
 

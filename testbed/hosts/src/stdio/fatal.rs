@@ -159,7 +159,6 @@ impl Fatal {
                 | tracer::Error::Denied { .. }
                 | tracer::Error::Breakpoint { .. }
                 | tracer::Error::Interrupted
-                | tracer::Error::Outside(_)
                 | tracer::Error::Storm => return None,
             },
         })

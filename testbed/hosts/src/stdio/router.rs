@@ -16,7 +16,7 @@ use checker::text::{printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::json;
 use testbed::run::redaction::masked;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Symptom};
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::nanoseconds;
@@ -50,6 +50,8 @@ pub(super) struct Router {
     pub(super) events: Vec<NodeEvent>,
     /// The reason to end the run at once.
     pub(super) failure: Arc<SetOnce<Failure>>,
+    /// The first crash that is listed as known. The run goes on for a moment, to show any other.
+    pub(super) known_crash: Option<Failure>,
     scenario: Arc<Scenario>,
     is_hermetic: bool,
     backend: Stdio,
@@ -71,6 +73,7 @@ impl Router {
             transcript: Transcript::default(),
             events: Vec::new(),
             failure: Arc::default(),
+            known_crash: None,
             services: Services::new(seed),
             in_flight: InFlight::default(),
             reply_bytes: 0,
@@ -97,10 +100,18 @@ impl Router {
         let fatal = if self.transcript.origin.is_none() { fatal.in_start_up(&log) } else { fatal };
         let what = format!("{when}, n{id} {fatal}{log}");
 
-        let _ = self.failure.set(match fatal.misbehavior() {
+        let failure = match fatal.misbehavior() {
             Some(kind) => Failure::Misbehaved { kind, what, cause: fatal.cause(id) },
             None => Failure::NeedsRealTime { what },
-        });
+        };
+        if failure.crash().is_some()
+            && self.transcript.origin.is_some()
+            && Symptom::Failed(failure.clone()).is_known(&self.scenario)
+        {
+            self.known_crash.get_or_insert(failure);
+            return self.disconnect(id);
+        }
+        let _ = self.failure.set(failure);
     }
 
     /// Records an event of a node.

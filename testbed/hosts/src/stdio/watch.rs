@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::fatal::Fatal;
 use super::hosts::RoutedHosts;
 use super::port::WATCH_INTERVAL;
+use crate::cluster::AFTER_KNOWN_CRASH;
 use crate::host::Hosts as _;
 
 /// Time for the reply to `init`. A large cluster has a second for each node.
@@ -34,6 +35,11 @@ impl RoutedHosts {
             if let Ok(failure) = timeout(WATCH_INTERVAL, failure.wait()).await {
                 return failure.clone();
             }
+
+            let known_crash = self.router.lock().known_crash.clone();
+            if let Some(known) = known_crash {
+                return timeout(AFTER_KNOWN_CRASH, failure.wait()).await.cloned().unwrap_or(known);
+            }
             self.check_for_hangs(UNREAD_TIMEOUT);
             self.check_directories();
         }
@@ -42,7 +48,8 @@ impl RoutedHosts {
     /// Takes a last look at the end of a run.
     pub(super) fn broken_at_end(&self) -> Option<Failure> {
         self.check_for_hangs(FINAL_UNREAD_TIMEOUT);
-        self.router.lock().failure.get().cloned()
+        let router = self.router.lock();
+        router.failure.get().or(router.known_crash.as_ref()).cloned()
     }
 
     fn check_for_hangs(&self, unread_timeout: Duration) {

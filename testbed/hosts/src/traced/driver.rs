@@ -418,12 +418,6 @@ impl Driver {
             }
             Error::Loop { .. } => ". If it waits by spinning, configure it to sleep or block",
             Error::TooMany(..) => ". Look for a loop that starts them, or configure fewer",
-            Error::Outside(_) if job.is_command() => {
-                ". Leave out the test that needs it, or run what it needs as one of the [services] \
-                 of a system"
-            }
-            Error::Outside(_) if !job.is_server() => ". The address of a node is {ip}",
-            Error::Outside(_) => ". Turn that off, or run what it needs as one of the [services]",
             Error::Storm => ". Look for a retry without a pause, or lower the load",
             _ => "",
         };
@@ -435,18 +429,8 @@ impl Driver {
         what += &last_lines_of("log", &job.logged.tail());
         what += &self.remarks(program);
 
-        match error {
-            Error::Outside(_) if job.is_command() => return Failure::BadWorkload { what },
-            Error::Loop { kind: LoopKind::Spins, .. } if job.is_command() => {
-                return Failure::CommandHangs { what };
-            }
-            _ => {}
-        }
-
-        // Nothing outside answers on `local` either. A server may do without, but for a client, a
-        // probe or `setup`, the address is a mistake.
-        if matches!(error, Error::Outside(_)) && !job.is_server() && self.origin.is_none() {
-            return Failure::not_ready(what);
+        if matches!(error, Error::Loop { kind: LoopKind::Spins, .. }) && job.is_command() {
+            return Failure::CommandHangs { what };
         }
         Failure::NeedsRealTime { what }
     }

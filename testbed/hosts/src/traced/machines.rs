@@ -13,7 +13,7 @@ use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoi
 use testbed::interrupt;
 use testbed::run::assertions::VARIABLE;
 use testbed::run::result::Failure;
-use testbed::seed::stream;
+use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
@@ -73,10 +73,14 @@ const CLOCK_SKEW: Duration = Duration::from_millis(1);
 /// The number of processors of the machine with this index.
 ///
 /// With two, a runtime spreads its tasks over threads, so more orders of them occur. But those
-/// threads keep waking each other, which adds half to the stops of a server in Go.
+/// threads keep waking each other, which adds half to the stops of a server in Go. A test that
+/// is flaky may need many more.
 fn cpus_of(layout: &Layout, seed: u64, host: Endpoint, machine: usize) -> u8 {
     match layout.scope(host).variant.cpus.as_ref().or(layout.system().cpus.as_ref()) {
         Some(cpus) => *cpus.get_ref() as u8,
+        None if host == Endpoint::Clients && layout.scenario().command().is_some() => {
+            one_of(&[2, 2, 4, 4, 8, 16], &mut stream(seed, "cpus", machine as u64))
+        }
         None if stream(seed, "cpus", machine as u64).random_ratio(1, 4) => 2,
         None => 1,
     }

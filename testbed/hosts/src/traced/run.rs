@@ -180,6 +180,10 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.has_contact = Some(result.wire.times_of_clients().next().is_some());
     result.interference = driver.tracer.refusal().map(|refusal| refusal.to_string());
     result.denied = driver.tracer.all_denied();
+    result.liberties = driver.tracer.liberties().iter().map(ToString::to_string).collect();
+    if let Some(Failure::NotReady { why, .. }) = result.failures.first_mut() {
+        why.extend(result.liberties.iter().map(|liberty| format!("\n{liberty}")));
+    }
 
     for (host, place) in driver.tracer.crash_places() {
         for message in result.failures.iter_mut().filter_map(|failure| failure.exit_message(host)) {

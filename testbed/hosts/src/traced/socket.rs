@@ -28,6 +28,10 @@ impl Socket {
         to: SocketAddr,
         author: Option<u64>,
     ) -> io::Result<Self> {
+        if !driver.get().tracer.network().is_inside(to.ip()) {
+            return Err(ErrorKind::HostUnreachable.into());
+        }
+
         let id = driver.get().change().network().open(from, Family::V4, Protocol::Tcp);
         let socket = Self { driver, id, author };
         poll_fn(|task| socket.poll(task, |network| network.connect(id, to))).await?;
@@ -49,6 +53,16 @@ impl Socket {
         let result = call(network);
         network.journal().author = None;
 
+        // The watch comes first, since planning a step completes a handshake on loopback.
+        let must_wait = matches!(
+            result,
+            Err(SocketError::WouldBlock | SocketError::InProgress | SocketError::StillInProgress)
+        );
+        if must_wait {
+            let Driver { sockets, tracer, .. } = &mut *driver;
+            sockets.watch(tracer, self.id, task.waker());
+        }
+
         // Planning a step wakes the task of the driver, which may be this one. If a call without an
         // effect did so, that task would never rest, and time would stand still.
         if !matches!(result, Err(SocketError::WouldBlock | SocketError::StillInProgress)) {
@@ -57,17 +71,11 @@ impl Socket {
 
         let kind = match result {
             Ok(result) => return Poll::Ready(Ok(result)),
-            Err(
-                SocketError::WouldBlock | SocketError::InProgress | SocketError::StillInProgress,
-            ) => {
-                let Driver { sockets, tracer, .. } = &mut *driver;
-                sockets.watch(tracer, self.id, task.waker());
-                return Poll::Pending;
-            }
+            Err(_) if must_wait => return Poll::Pending,
             Err(SocketError::Refused) => ErrorKind::ConnectionRefused,
             Err(SocketError::Reset | SocketError::BrokenPipe) => ErrorKind::ConnectionReset,
             Err(SocketError::TimedOut) => ErrorKind::TimedOut,
-            Err(SocketError::Outside(_) | SocketError::Unreachable) => ErrorKind::HostUnreachable,
+            Err(SocketError::Unreachable) => ErrorKind::HostUnreachable,
             Err(_) => ErrorKind::ConnectionAborted,
         };
         Poll::Ready(Err(kind.into()))

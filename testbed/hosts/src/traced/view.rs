@@ -15,10 +15,13 @@ use crate::host::layout::Layout;
 /// The variable that tells `setup` that costly preparations pay off, since its result is cached.
 const VIRTUAL_TIME: &str = "SPLITBRAIN_VIRTUAL_TIME";
 
-/// The variables of every program. The last two spare runtimes files that no later run would use.
-const FIXED: [(&str, &str); 4] = [
+/// The variables of every program.
+const FIXED: [(&str, &str); 5] = [
     ("LANG", "C.UTF-8"),
     ("TZ", "UTC"),
+    // LeakSanitizer, which comes with AddressSanitizer, needs `ptrace` for itself.
+    ("LSAN_OPTIONS", "detect_leaks=0"),
+    // These spare runtimes files that no later run would use.
     ("PYTHONDONTWRITEBYTECODE", "1"),
     ("_JAVA_OPTIONS", "-XX:-UsePerfData"),
 ];
@@ -40,12 +43,9 @@ impl View {
         let mut root = layout.root().clone();
         let search_path = SEARCH_PATH.install(&mut root);
 
-        // Some programs ignore `TZ`. The tracer has the content of the others.
+        // Some programs ignore `TZ`.
         root.put("/etc/localtime", Entry::Link("/usr/share/zoneinfo/UTC".into()));
         root.put("/etc/timezone", Entry::File("UTC\n".to_owned()));
-        for file in ["/etc/hostname", "/etc/hosts", "/etc/resolv.conf"] {
-            root.put(file, Entry::File(String::new()));
-        }
 
         let seen = |(name, value): (&String, &String)| (name.clone(), layout.seen_text(value));
         let mut environment = Variables::from_iter(passed.iter().map(seen));
@@ -101,6 +101,7 @@ impl View {
                 Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)
             ),
             may_keep_data: job.is_server() || matches!(job.purpose, Purpose::Client { .. }),
+            is_test: job.is_command(),
             merges_output: matches!(job.purpose, Purpose::Server { .. } | Purpose::Command { .. }),
             ..command
         }

@@ -376,7 +376,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     {
         lines.push(format!("  crash state: {state}"));
     }
-    lines.extend(shrunk.result.note_on_denied_calls().map(|note| format!("note: {note}")));
+    lines.extend(shrunk.result.notes_on_virtual_time().map(|note| format!("note: {note}")));
     lines.extend(wording::hint_of_loss(&shrunk.scenario).map(|hint| format!("note: {hint}")));
     lines
 }

@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use nix::unistd::Pid;
-use rustix::fs::{FileType, Stat};
+use rustix::fs::{FileType, Stat, major};
 
 use crate::abi::Fd;
 
@@ -26,6 +26,12 @@ pub(crate) struct FileCopy {
 impl FileCopy {
     pub(crate) fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.status.st_mode)
+    }
+
+    /// Whether it is a device such as `/dev/null`, which never blocks.
+    pub(crate) fn is_memory_device(&self) -> bool {
+        const MEMORY_MAJOR: u32 = 1;
+        self.file_type() == FileType::CharacterDevice && major(self.status.st_rdev) == MEMORY_MAJOR
     }
 }
 

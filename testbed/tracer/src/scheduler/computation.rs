@@ -6,7 +6,9 @@
 //! the thread is brought to a fixed place in it, and loses its turn there. Otherwise it goes on as
 //! if nothing had happened.
 //!
-//! A spin that counts its rounds has no cycle, and no place that is the same in every run.
+//! A spin that counts its rounds has no cycle, and no place that is the same in every run. It ends
+//! the run, unless its program [is a test](crate::Command::is_test). The
+//! computations of that program then take their real time from there on.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use nix::sys::ptrace;
 use super::Scheduler;
 use super::instruction::Instruction;
 use super::trace::Trace;
-use crate::error::{Error, LoopKind};
+use crate::error::{Error, Liberty, LoopKind};
 use crate::mapping::Mapping;
 use crate::sys::{self, ProcessorTime, Registers, Resume, Status, Stop};
 use crate::tracee::busy_wait::BusyWait;
@@ -24,6 +26,11 @@ use crate::tracee::thread::{Event, Number, Wait};
 /// Processor time without a stop after which a loop counts as endless: any, and one with `pause`.
 const COMPUTING_MAX: Duration = Duration::from_secs(20);
 const PAUSING_MAX: Duration = Duration::from_secs(3);
+
+/// Processor time after which a thread is preempted once another has been, and the sum of these
+/// times after which the loop counts as endless after all.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+const PREEMPTED_MAX: Duration = Duration::from_secs(20);
 
 /// Number of steps of the first look, and of the longest. Each has twice as many as the one before.
 const STEPS_MIN: usize = 16;
@@ -41,6 +48,8 @@ enum Look {
     Traced(Trace),
     /// The thread has come to its next stop.
     Stopped(Stop),
+    /// It has used up its time slice.
+    Preempted,
 }
 
 impl Scheduler<'_> {
@@ -67,6 +76,12 @@ impl Scheduler<'_> {
         };
         match look {
             Look::Stopped(stop) => Ok(Some(stop)),
+            Look::Preempted => {
+                let end = self.clock().now() + TIME_SLICE.as_nanos() as u64;
+                self.tracee.thread(number).wait = Some(Wait::work(end));
+                self.cluster.liberties.insert(Liberty::Preempted);
+                Ok(None)
+            }
             Look::Traced(cycle) => {
                 self.tracee.thread(number).cycle_steps = cycle.steps();
                 self.pause_spinning(number, cycle.into_wait(pid, since)).map(|()| None)
@@ -96,7 +111,17 @@ impl Scheduler<'_> {
             } else {
                 (COMPUTING_MAX, LoopKind::Computes(COMPUTING_MAX))
             };
+            let may_preempt = self.tracee.is_test && self.has_company(number);
+            let has_slices = may_preempt && self.tracee.preempted_for.is_some();
+            let limit = if has_slices { TIME_SLICE } else { limit };
             if computed() >= limit {
+                if may_preempt {
+                    let total = self.tracee.preempted_for.get_or_insert_default();
+                    *total += TIME_SLICE;
+                    if *total < PREEMPTED_MAX {
+                        return Ok(Look::Preempted);
+                    }
+                }
                 return Err(self.tracee.thread(number).in_loop(trace.address(), kind));
             }
 
@@ -145,33 +170,40 @@ impl Scheduler<'_> {
         Ok(Look::Traced(trace))
     }
 
-    /// Whether anything could end a spin: another thread or process, a timer, or the kernel.
-    fn can_be_released(&self, number: Number, spin: &BusyWait) -> bool {
+    /// Whether another thread or process, or a timer, could end the loop of a thread.
+    fn has_company(&self, number: Number) -> bool {
         let thread = &self.tracee.threads[&number];
         let timers = &self.tracee.processes[&thread.process].timers;
 
         // A shell that waits for the end of the program is no help.
         let mut others = self.tracee.threads.values().filter(|other| other.pid != thread.pid);
+        others.any(|other| !matches!(other.awaited(), Some(Event::Child)))
+            || timers.values().any(|signal| signal.timer.deadline.is_some())
+    }
+
+    /// Whether those, the kernel or another program could end a spin.
+    fn can_be_released(&self, number: Number, spin: &BusyWait) -> bool {
+        let pid = self.tracee.threads[&number].pid;
         let is_used = |mapping: &Mapping| {
             spin.memory.keys().any(|operand| mapping.addresses.contains(&operand.address))
         };
 
         spin.asks_kernel
             || !self.tracee.aio.in_flight.is_empty()
-            || others.any(|other| !matches!(other.awaited(), Some(Event::Child)))
-            || timers.values().any(|signal| signal.timer.deadline.is_some())
-            || Mapping::all(thread.pid).iter().any(|mapping| mapping.is_shared && is_used(mapping))
+            || self.has_company(number)
+            || Mapping::all(pid).iter().any(|mapping| mapping.is_shared && is_used(mapping))
     }
 
     /// Takes the turn from a thread that spins.
     fn pause_spinning(&mut self, number: Number, spin: BusyWait) -> Result<(), Error> {
-        let next_poll = spin.next_poll(self.clock().now());
-        let Some(deadline) = next_poll.filter(|_| self.can_be_released(number, &spin)) else {
+        let now = self.clock().now();
+        let is_stuck = spin.is_overdue(now) && !self.tracee.is_test;
+        if is_stuck || !self.can_be_released(number, &spin) {
             return Err(self.tracee.thread(number).in_loop(Some(spin.address), LoopKind::Spins));
-        };
+        }
 
         let thread = self.tracee.thread(number);
-        thread.wait = Some(Wait::delay(deadline));
+        thread.wait = Some(Wait::work(spin.next_poll(now)));
         thread.busy_wait = Some(spin);
         Ok(())
     }

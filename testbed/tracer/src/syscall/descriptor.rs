@@ -42,6 +42,8 @@ pub(super) fn close_range(call: &mut Call, first: u32, last: u32, flags: u32) ->
 /// Also `dup3`.
 pub(super) fn dup2(call: &mut Call, old: Fd, new: Fd) -> Handled {
     if old != new {
+        let process = call.thread().process;
+        call.tracee.hold_file(process, new);
         call.tracee.note_closing(call.process().pid, Some(new), call.cluster);
     }
     dup(call, old)

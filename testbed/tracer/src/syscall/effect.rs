@@ -66,9 +66,11 @@ pub(super) fn after(call: &mut Call, hook: &dyn Hook, handled: Handled) -> Handl
         return handled;
     }
 
+    let has_woken = name(call) == Some(Sysno::futex) && matches!(handled, Ok(Outcome::Return(1..)));
     match &call.attempt.announced {
         Some(announced) => hook.after(announced, call.cluster.now),
         None if matches!(name(call), Some(Sysno::read | Sysno::recvfrom)) => {}
+        None if has_woken && hook.rations_holds() => {}
         None => return handled,
     }
 
@@ -98,15 +100,17 @@ fn hold(call: &mut Call, hook: &dyn Hook) -> Option<Wait> {
 /// The nanoseconds of a hold under [`Hook::rations_holds`].
 fn rationed_hold(call: &mut Call, hook: &dyn Hook) -> Option<u64> {
     // A test runner searches and imports files before it starts a thread. Holds there would only
-    // make the schedule of its tests depend on those files.
+    // make the schedule of its tests depend on those files. So a thread that is alone races only
+    // with its timers.
     let is_rival =
         |thread: &&Thread| !matches!(thread.awaited(), Some(Event::Child | Event::Exec(_)));
-    call.tracee.threads.values().filter(is_rival).nth(1)?;
+    let has_rival = call.tracee.threads.values().filter(is_rival).nth(1).is_some();
+    let is_slow = if has_rival { is_slow(call) } else { is_timed_wait(call) };
 
     let now = call.clock().now();
     let repaid_at = call.thread().holds_repaid_at.max(now);
     let debt = (repaid_at - now) / HOLD_REPAYMENT;
-    if debt > HOLD_CREDIT || !is_slow(call) {
+    if debt > HOLD_CREDIT || !is_slow {
         return None;
     }
 
@@ -122,8 +126,13 @@ fn is_slow(call: &Call) -> bool {
     let tracee = &call.tracee;
     let is_after = matches!(call.attempt.announcement, Announcement::Done);
     let side = (call.attempt.registers.orig_rax, is_after);
+    let has_woken = is_after && name(call) == Some(Sysno::futex);
 
-    let class = match tracee.draw("slow class") % 4 {
+    let class = match tracee.draw("slow class") % 5 {
+        // On a busy Linux, a thread that is woken often takes the processor from its waker.
+        4 => return has_woken,
+        // Wakes are so frequent that they would leave no credit for the other calls.
+        _ if has_woken => return false,
         0 => tracee.draw(("slow thread", call.number)),
         1 => tracee.draw(("slow call", side)),
         // Most races lie between a read and what depends on it, or a reply and what it promises.
@@ -133,6 +142,22 @@ fn is_slow(call: &Call) -> bool {
         _ => return false,
     };
     class.is_multiple_of(SLOW_ONE_IN)
+}
+
+/// Whether a call is one with which programs wait for their timers.
+fn is_timed_wait(call: &Call) -> bool {
+    use Sysno::*;
+
+    let [_, _, third, fourth, fifth, _] = call.attempt.arguments();
+    match name(call) {
+        Some(nanosleep | clock_nanosleep) => true,
+        Some(poll) => third as i32 != 0,
+        Some(epoll_wait | epoll_pwait) => fourth as i32 != 0,
+        Some(ppoll) => third != 0,
+        Some(epoll_pwait2) => fourth != 0,
+        Some(select | pselect6) => fifth != 0,
+        _ => false,
+    }
 }
 
 fn name(call: &Call) -> Option<Sysno> {
@@ -156,6 +181,7 @@ fn classify(call: &mut Call) -> Option<CallEffect> {
         sendfile => of_output(call, fd, &[]),
 
         pwrite64 | pwritev | pwritev2 => of_file(call, Effect::Write, fd),
+        splice => of_output(call, third as Fd, &[]),
         copy_file_range => of_file(call, Effect::Write, third as Fd),
 
         ftruncate | fallocate => of_file(call, Effect::Resize, fd),

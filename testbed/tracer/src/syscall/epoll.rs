@@ -4,7 +4,7 @@ use bytemuck::{Pod, Zeroable};
 use nix::errno::Errno;
 use nix::libc;
 use rustix::buffer::spare_capacity;
-use rustix::event::{PollFlags, Timespec};
+use rustix::event::{PollFlags, Timespec, epoll};
 
 use super::poll;
 use crate::abi::{Fd, Ptr, SignalSet, TimeSpec};
@@ -12,7 +12,7 @@ use crate::call::{Call, Failure, Handled, Outcome};
 use crate::tracee::descriptor::{Description, Epoll, Interest};
 
 /// Maximum number of events that one call takes from the kernel.
-const KERNEL_EVENTS_MAX: usize = 64;
+const KERNEL_EVENTS_MAX: usize = 1 << 16;
 
 /// `struct epoll_event`.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -32,10 +32,17 @@ fn instance<'c>(call: &'c mut Call, epoll: Fd) -> Result<&'c mut Epoll, Failure>
     }
 }
 
+/// The same for a descriptor that [`instance`] has accepted.
+fn known_instance<'c>(call: &'c Call, epoll: Fd) -> &'c Epoll {
+    let instance = call.description_id(epoll).and_then(|id| call.tracee.descriptions.epoll(id));
+    instance.expect("the descriptor is an epoll instance")
+}
+
 pub(super) fn epoll_create(call: &mut Call) -> Handled {
     let fd = call.perform()? as Fd;
     let copy = call.copy(fd)?;
-    call.install(fd, Description::Epoll(Epoll { copy, interests: Vec::new() }));
+    call.install(fd, Description::Epoll(Epoll::new(copy)));
+    call.thread().spin.begin_loop();
     Ok(Outcome::Return(fd.into()))
 }
 
@@ -59,10 +66,18 @@ pub(super) fn epoll_ctl(
         _ => {}
     }
 
-    let interest =
-        Interest { fd, description, events, data, reported: None, quiet_at: None.into() };
     let interests = &mut instance(call, epoll)?.interests;
     let known = interests.iter().position(|old| old.fd == fd && old.description == description);
+    let place = known.and_then(|index| interests[index].place.get()).into();
+    let interest = Interest {
+        fd,
+        description,
+        events,
+        data,
+        place,
+        reported: None.into(),
+        quiet_at: None.into(),
+    };
     match (operation, known) {
         (libc::EPOLL_CTL_ADD, None) => interests.push(interest),
         (libc::EPOLL_CTL_MOD, Some(index)) => interests[index] = interest,
@@ -70,6 +85,15 @@ pub(super) fn epoll_ctl(
         (libc::EPOLL_CTL_ADD, Some(_)) => return Err(Errno::EEXIST.into()),
         (libc::EPOLL_CTL_MOD | libc::EPOLL_CTL_DEL, None) => return Err(Errno::ENOENT.into()),
         _ => return Err(Errno::EINVAL.into()),
+    }
+
+    // A file that is ready already joins the queue now.
+    if operation != libc::EPOLL_CTL_DEL {
+        let instance = known_instance(call, epoll);
+        let interest = &instance.interests[known.unwrap_or(instance.interests.len() - 1)];
+        if interest.place.get().is_none() && call.poller().report(interest).is_some() {
+            call.poller().queue_ready(instance);
+        }
     }
     Ok(Outcome::Return(0))
 }
@@ -134,33 +158,49 @@ fn wait(
     poll::finish(call, ready.len(), found.collect())
 }
 
-/// Collects at most `most` events: first those of the kernel's files, then the emulated ones.
+/// Takes at most `most` events from the queue of an instance.
 fn take_events(call: &mut Call, epoll: Fd, most: usize) -> Result<Vec<EpollEvent>, Failure> {
-    let Epoll { copy, interests } = instance(call, epoll)?;
-
-    let mut of_kernel = Vec::with_capacity(most.min(KERNEL_EVENTS_MAX));
-    rustix::event::epoll::wait(copy, spare_capacity(&mut of_kernel), Some(&Timespec::default()))?;
-    let mut ready: Vec<EpollEvent> = of_kernel
-        .into_iter()
-        .map(|event| EpollEvent { events: { event.flags }.bits(), data: event.data.u64() })
-        .collect();
-
-    let mut interests = std::mem::take(interests);
+    instance(call, epoll)?;
+    let instance = known_instance(call, epoll);
     let poller = call.poller();
-    let reported = interests.extract_if(.., |interest| {
-        let Some(readiness) = poller.report(interest) else { return false };
-        if ready.len() >= most {
-            return false;
+    poller.queue_ready(instance);
+    instance.place_of_kernel.update(|place| place.or_else(|| instance.next_place()));
+
+    // `None` stands for the kernel's files.
+    let queued = instance.interests.iter().filter(|interest| interest.place.get().is_some());
+    let mut queue = Vec::from_iter(queued.map(|interest| (interest.place.get(), Some(interest))));
+    queue.push((instance.place_of_kernel.get(), None));
+    queue.sort_by_key(|(place, _)| *place);
+
+    let mut ready = Vec::new();
+    for (_, entry) in queue {
+        if ready.len() == most {
+            break;
         }
+        let Some(interest) = entry else {
+            instance.place_of_kernel.set(None);
+            ready.extend(take_from_kernel(instance, most - ready.len())?);
+            continue;
+        };
 
-        interest.reported = Some(readiness.wakeups);
+        interest.place.set(None);
+        let Some(readiness) = poller.report(interest) else { continue };
+        interest.reported.set(Some(readiness.wakeups));
         ready.push(EpollEvent { events: readiness.events, data: interest.data });
-        true
-    });
-    let mut reported: Vec<Interest> = reported.collect();
 
-    // The reported files move to the end, so that the others come first in the next call.
-    interests.append(&mut reported);
-    instance(call, epoll)?.interests = interests;
+        // A level-triggered file stays in the queue until a call finds that it is not ready.
+        if interest.events & (libc::EPOLLET | libc::EPOLLONESHOT).cast_unsigned() == 0 {
+            interest.place.set(instance.next_place());
+        }
+    }
     Ok(ready)
+}
+
+fn take_from_kernel(instance: &Epoll, most: usize) -> Result<Vec<EpollEvent>, Failure> {
+    let mut events = Vec::with_capacity(most.min(KERNEL_EVENTS_MAX));
+    epoll::wait(&instance.copy, spare_capacity(&mut events), Some(&Timespec::default()))?;
+
+    let convert =
+        |event: epoll::Event| EpollEvent { events: { event.flags }.bits(), data: event.data.u64() };
+    Ok(events.into_iter().map(convert).collect())
 }

@@ -62,6 +62,8 @@ fn restricted() -> Vec<(Sysno, Allowed)> {
         (Sysno::fcntl, only(1, &[descriptor::COMMANDS, DESCRIPTOR_COMMANDS])),
         (Sysno::inotify_add_watch, Never),
         (Sysno::mincore, Never),
+        (Sysno::mq_open, Never),
+        (Sysno::msgget, Never),
         (Sysno::socket, only(0, &[FAMILIES])),
         // These make changes that a power loss would not undo.
         (Sysno::ioctl, only(1, &[socket::REQUESTS, DESCRIPTOR_REQUESTS])),
@@ -69,6 +71,7 @@ fn restricted() -> Vec<(Sysno, Allowed)> {
         (Sysno::lsetxattr, Never),
         (Sysno::fsetxattr, Never),
         (Sysno::sendfile, Never),
+        (Sysno::splice, Never),
         (Sysno::fallocate, WithoutBits { argument: 1, bits: !allocation }),
         (Sysno::renameat2, only(4, &[&[0, libc::RENAME_NOREPLACE as i32]])),
         (Sysno::madvise, ExceptWith { argument: 2, value: libc::MADV_REMOVE }),

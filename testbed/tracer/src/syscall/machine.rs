@@ -16,10 +16,11 @@ use rand::Rng as _;
 use syscalls::Sysno;
 
 pub(super) use self::process::{readlink, readlinkat};
-use crate::abi::{Fd, Ptr, SECOND};
+use crate::abi::{Fd, MILLISECOND, Ptr, SECOND, TimeSpec};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::clock::UPTIME;
 use crate::sys;
+use crate::tracee::thread::Thread;
 
 /// Bytes of memory. Half of it is free.
 const MEMORY: u64 = 4 << 30;
@@ -78,18 +79,47 @@ pub(super) fn getcpu(call: &mut Call, cpu: Ptr<u32>, node: Ptr<u32>) -> Handled 
     Ok(Outcome::Return(0))
 }
 
-pub(super) fn sched_getaffinity(call: &mut Call, _pid: i32, size: u32, mask: Ptr<u64>) -> Handled {
+pub(super) fn sched_getaffinity(call: &mut Call, id: i32, size: u32, mask: Ptr<u64>) -> Handled {
     if (size as usize) < size_of::<u64>() {
         return Err(Errno::EINVAL.into());
     }
-    let processors = call.machine().cpu_mask();
+    let asked = find_thread(call, id)?.map_or(u64::MAX, |thread| thread.affinity);
+    let processors = call.machine().cpu_mask() & asked;
     call.write(mask, processors)?;
     Ok(Outcome::Return(size_of::<u64>() as i64))
 }
 
-/// A thread stays on the processor of the tracer.
-pub(super) fn sched_setaffinity(_call: &mut Call) -> Handled {
+/// The real length of a time slice depends on the load.
+pub(super) fn sched_rr_get_interval(call: &mut Call, _pid: i32, slice: Ptr<TimeSpec>) -> Handled {
+    call.perform()?;
+    call.write(slice, TimeSpec::from_nanos(4 * MILLISECOND))?;
     Ok(Outcome::Return(0))
+}
+
+/// The mask is only stored: a thread stays on the processor of the tracer.
+pub(super) fn sched_setaffinity(call: &mut Call, id: i32, size: u32, mask: Ptr<u8>) -> Handled {
+    let bytes = call.read_array(mask, size as usize)?;
+    if bytes.iter().all(|byte| *byte == 0) {
+        return Err(Errno::EINVAL.into());
+    }
+
+    // The seed draws the number of processors, so a configured one may be missing.
+    let asked = bytes.iter().rfold(0, |mask, byte| mask << 8 | u64::from(*byte));
+    let existing = asked & call.machine().cpu_mask();
+    if let Some(thread) = find_thread(call, id)?.filter(|_| existing != 0) {
+        thread.affinity = existing;
+    }
+    Ok(Outcome::Return(0))
+}
+
+/// The thread with an id, or the caller for 0. `None` if it belongs to another program.
+fn find_thread<'c>(call: &'c mut Call, id: i32) -> Result<Option<&'c mut Thread>, Failure> {
+    if id == 0 {
+        return Ok(Some(call.thread()));
+    }
+
+    call.perform_as(Sysno::getpgid, &[id as u64])?; // It fails if there is no such thread.
+    Ok(call.tracee.threads.values_mut().find(|thread| thread.inner_id == id))
 }
 
 /// Opens a file in memory instead of one that describes the real machine. Returns `None`, without
@@ -112,22 +142,7 @@ pub(super) fn open_substitute(
 fn substitute(call: &mut Call, path: &Path) -> Option<String> {
     let parts: Vec<&str> = path.iter().skip(1).filter_map(|part| part.to_str()).collect();
     Some(match parts[..] {
-        ["etc", "hostname"] | ["proc", "sys", "kernel", "hostname"] => {
-            format!("{}\n", call.machine().name)
-        }
-        ["etc", "hosts"] => {
-            let mut hosts = "127.0.0.1 localhost\n::1 ip6-localhost\n".to_owned();
-            let known = call.machine().known_hosts.clone().unwrap_or_else(|| {
-                let machines = call.cluster.machines.iter();
-                machines.map(|machine| (machine.name.clone(), machine.address)).collect()
-            });
-            for (name, address) in known {
-                hosts += &format!("{address} {name}\n");
-            }
-            hosts
-        }
-        // Nothing listens there, so other names fail at once.
-        ["etc", "resolv.conf"] => "nameserver 127.0.0.1\n".to_owned(),
+        ["proc", "sys", "kernel", "hostname"] => format!("{}\n", call.machine().name),
         ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.tracee.random.random()),
         ["proc", "sys", "kernel", "random", "boot_id"] => {
             uuid((u128::from(call.machine().power_losses) << 32) + call.tracee.machine as u128)
@@ -179,7 +194,11 @@ fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
             let idle = " 0".repeat(10);
             let each: Vec<String> = (0..cpus).map(|cpu| format!("cpu{cpu}{idle}")).collect();
             let booted = call.clock().wall_origin().saturating_sub(UPTIME) / SECOND;
-            format!("cpu {idle}\n{}\nbtime {booted}\n", each.join("\n"))
+            format!(
+                "cpu {idle}\n{}\nintr 0\nctxt 0\nbtime {booted}\nprocesses 0\nprocs_running 1\n\
+                 procs_blocked 0\nsoftirq 0\n",
+                each.join("\n")
+            )
         }
         "cpuinfo" => {
             let real = std::fs::read_to_string("/proc/cpuinfo").ok()?;
@@ -188,6 +207,7 @@ fn of_machine(call: &Call, path: &[&str]) -> Option<String> {
                 |cpu| first.clone().chain([""]).map(move |line| fixed_cpuinfo(line, cpu, cpus));
             (0..cpus).flat_map(describe).collect()
         }
+        "vmstat" => "pgpgin 0\npgpgout 0\npswpin 0\npswpout 0\npgfault 0\n".to_owned(),
         "loadavg" => "0.00 0.00 0.00 1/1 1\n".to_owned(),
         "uptime" => format!("{:.2} 0.00\n", (UPTIME + call.clock().now()) as f64 / 1e9),
         "cgroups" => "#subsys_name\thierarchy\tnum_cgroups\tenabled\n".to_owned(),

@@ -6,9 +6,10 @@ use nix::libc;
 use syscalls::Sysno;
 
 use super::time::Usage;
-use crate::abi::{Fd, Ptr};
-use crate::call::{Call, Handled, Outcome, unsupported};
-use crate::tracee::thread::Event;
+use crate::abi::{Fd, Ptr, SignalSet};
+use crate::call::{Call, Handled, Outcome};
+use crate::sys;
+use crate::tracee::thread::{Event, Wait};
 
 /// The beginning of the `siginfo_t` of `waitid`.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -17,6 +18,7 @@ pub(super) struct ChildInfo {
     _header: [i32; 4],
     /// 0 if no child has ended.
     pid: i32,
+    _user_and_status: [i32; 2],
 }
 
 pub(super) fn execve(call: &mut Call, path: Ptr<u8>) -> Handled {
@@ -33,11 +35,24 @@ pub(super) fn exit(call: &mut Call, _status: i32) -> Handled {
     let process = call.thread().process;
     let threads = call.tracee.threads.values().filter(|thread| thread.process == process);
 
-    // The kernel would report its end only after theirs.
-    if call.process().pid == call.pid && threads.count() > 1 {
-        return unsupported("ends its main thread before its other threads");
+    if call.process().pid != call.pid || threads.count() == 1 {
+        return Ok(Outcome::Pass);
     }
-    Ok(Outcome::Pass)
+
+    // The kernel would report the end of a main thread only after the others. So it waits for them
+    // here, and only seems to have ended: it takes no signals, and can be joined.
+    if call.attempt.woken.is_none() {
+        sys::set_signal_mask(call.pid, SignalSet::MAX);
+        let joined = call.with_scratch(0_u64, |call, address| {
+            call.perform_as(Sysno::prctl, &[libc::PR_GET_TID_ADDRESS as u64, address.address])?;
+            Ok(call.read(address)?)
+        });
+        if let Ok(word) = joined {
+            let _ = call.write(Ptr::new(word), 0_u32);
+            call.tracee.wake_changed_futexes();
+        }
+    }
+    Ok(Outcome::Block(Wait::uninterruptible(Event::Sibling, None)))
 }
 
 pub(super) fn wait4(
@@ -58,7 +73,7 @@ pub(super) fn wait4(
         return wait_for_child(call, options);
     }
 
-    call.write_unless_null(usage, Usage::default())?;
+    call.write_unless_null(usage, Usage::zeroed())?;
     call.made_progress();
     Ok(Outcome::Return(child))
 }
@@ -71,15 +86,19 @@ pub(super) fn waitid(
     options: i32,
     usage: Ptr<Usage>,
 ) -> Handled {
-    // Only the info shows whether there was a child. The stack is free beyond its red zone.
-    let info = if info.is_null() { Ptr::new(call.attempt.registers.rsp - 256) } else { info };
+    // Only the info shows whether there was a child.
     let at_once = (options | libc::WNOHANG) as u64;
-    call.perform_as(Sysno::waitid, &[kind.into(), id.into(), info.address, at_once])?;
-    if call.read(info)?.pid == 0 {
+    let ask = |call: &mut Call, info: Ptr<ChildInfo>| {
+        call.perform_as(Sysno::waitid, &[kind.into(), id.into(), info.address, at_once])?;
+        Ok(call.read(info)?.pid)
+    };
+    let child =
+        if info.is_null() { call.with_scratch(ChildInfo::zeroed(), ask) } else { ask(call, info) };
+    if child? == 0 {
         return wait_for_child(call, options);
     }
 
-    call.write_unless_null(usage, Usage::default())?;
+    call.write_unless_null(usage, Usage::zeroed())?;
     call.made_progress();
     Ok(Outcome::Return(0))
 }

@@ -17,8 +17,6 @@ pub(super) enum Rule {
     Pass,
     /// The call is refused with an error that programs expect and handle.
     Fail(Errno),
-    /// The call is refused, and the run ends with a message that names it.
-    Refuse,
 }
 
 pub(super) struct Emulation {

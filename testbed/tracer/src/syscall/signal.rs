@@ -2,6 +2,7 @@
 //! see one.
 
 use nix::errno::Errno;
+use nix::libc;
 
 use crate::abi::{Fd, Ptr, SignalSet, TimeSpec};
 use crate::call::{Call, Handled, Outcome};
@@ -38,6 +39,10 @@ fn send(call: &mut Call, recipient: Recipient, signal: i32) -> Handled {
     // The sender may have killed itself, along with others.
     call.tracee.on_signal(recipient, call.cluster)?;
     call.cluster.notices.insert(Notice::Signal { machine: call.tracee.machine, recipient });
+    if matches!(signal, libc::SIGSTOP | libc::SIGCONT) {
+        call.tracee.may_stop_or_continue = true;
+        call.cluster.notices.insert(Notice::JobControl);
+    }
     sent.map(Outcome::Return)
 }
 

@@ -6,13 +6,15 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `send.rs`, `receive.rs`, `options.rs`, `ioctl.rs` | the other handlers |
+//! | `send.rs`, `receive.rs`, `splice.rs`, `options.rs`, `ioctl.rs` | the other handlers |
 //! | `unix.rs` | what keeps the kernel's sockets within the run and out of real time |
 //! | `netlink.rs` | the interfaces of a machine |
 //! | `endpoint.rs` | the kinds of sockets, and how a call waits for one |
+//! | `control.rs` | what a datagram carries besides its bytes |
 //! | `message.rs`, `address.rs` | `struct msghdr` and `struct sockaddr` |
 
 mod address;
+mod control;
 mod dns;
 mod endpoint;
 mod ioctl;
@@ -21,6 +23,7 @@ mod netlink;
 mod options;
 mod receive;
 mod send;
+mod splice;
 mod unix;
 
 use std::collections::VecDeque;
@@ -40,13 +43,18 @@ pub(super) use self::message::Header;
 pub(super) use self::options::{getsockopt, setsockopt};
 pub(super) use self::receive::{read, recvfrom, recvmmsg, recvmsg};
 pub(super) use self::send::{sendfile, sendmmsg, sendmsg, sendto, write};
+pub(super) use self::splice::{splice_from, splice_to};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
+use crate::error::Liberty;
 use crate::inodes::FileId;
 use crate::tracee::descriptor::Description;
 
 /// The flags that `socket` takes in its type, and `accept4` as an argument.
 const CREATION_FLAGS: i32 = libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
+
+/// Number of notes from which no further outside address gets one.
+const OUTSIDE_NOTED_MAX: usize = 5;
 
 pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> Handled {
     // Runtimes create sockets to see which kinds exist, even if they never use one.
@@ -64,13 +72,13 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
         libc::AF_NETLINK => return Err(Errno::EPROTONOSUPPORT.into()),
         libc::AF_INET => Family::V4,
         libc::AF_INET6 => Family::V6,
-        _ => return deny(call, &format!("family {domain}"), Errno::EAFNOSUPPORT),
+        _ => return call.deny(format!("socket (family {domain})"), Errno::EAFNOSUPPORT),
     };
     let protocol = match (kind & !CREATION_FLAGS, protocol) {
         (libc::SOCK_STREAM, 0 | libc::IPPROTO_TCP) => Protocol::Tcp,
         (libc::SOCK_DGRAM, 0 | libc::IPPROTO_UDP) => Protocol::Udp,
-        (libc::SOCK_RAW, _) => return deny(call, "SOCK_RAW", Errno::EPERM),
-        _ => return deny(call, &format!("protocol {protocol}"), Errno::EPROTONOSUPPORT),
+        (libc::SOCK_RAW, _) => return call.deny("socket (SOCK_RAW)", Errno::EPERM),
+        _ => return call.deny(format!("socket (protocol {protocol})"), Errno::EPROTONOSUPPORT),
     };
 
     let fd = create_placeholder(call, kind & CREATION_FLAGS)?;
@@ -78,12 +86,6 @@ pub(super) fn socket(call: &mut Call, domain: i32, kind: i32, protocol: i32) -> 
     let socket = call.network().open(host, family, protocol);
     install(call, fd, socket)?;
     Ok(Outcome::Return(fd.into()))
-}
-
-/// Refuses a kind of socket that the network lacks.
-fn deny(call: &mut Call, kind: &str, errno: Errno) -> Handled {
-    call.tracee.denied.insert(format!("socket ({kind})"));
-    Err(errno.into())
 }
 
 fn create_placeholder(call: &mut Call, flags: i32) -> Result<Fd, Failure> {
@@ -106,6 +108,11 @@ pub(super) fn bind(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) -> Ha
     match Endpoint::of(call, fd)?.kind {
         Kind::Inet(socket) => {
             let address = address.of_family(call.network().family(socket))?;
+
+            // A server is spared this: after a kill, its supervisor would retry until it starts.
+            if call.tracee.is_test && call.network().needs_reuse(socket, address) {
+                return Err(Errno::EADDRINUSE.into());
+            }
             call.network().bind(socket, address)?;
         }
         Kind::Netlink => {}
@@ -150,7 +157,9 @@ pub(super) fn accept4(
         return endpoint.wait(call, PollFlags::IN, 0);
     }
     call.made_progress();
-    let Kind::Inet(listener) = endpoint.kind else { return Ok(Outcome::Pass) };
+    let Kind::Inet(listener) = endpoint.kind else {
+        return unix::check_open(call).map(|()| Outcome::Pass);
+    };
 
     // The descriptor comes first: after `EMFILE`, the connection must still be in the queue.
     let accepted = create_placeholder(call, flags)?;
@@ -183,6 +192,13 @@ pub(super) fn connect(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) ->
     }
 
     let peer = address.as_destination(call.network(), socket)?;
+    if endpoint.is_stream(call)?
+        && !call.network().is_inside(peer.ip())
+        && call.cluster.liberties.len() < OUTSIDE_NOTED_MAX
+    {
+        call.cluster.liberties.insert(Liberty::Outside(peer));
+    }
+
     match call.network().connect(socket, peer) {
         Ok(()) => Ok(Outcome::Return(0)),
         Err(SocketError::StillInProgress) if !call.is_blocking(fd)? => {

@@ -1,7 +1,7 @@
-//! What happens at each system call: it is emulated, passed or refused.
+//! What happens at each system call: it is emulated, passed or denied.
 //!
 //! A call may pass only if it never waits, and if its result is the same in every run. A call that
-//! is not listed ends the run. To add one, write its handler, name it here, and give it a case in
+//! is not listed is denied. To add one, write its handler, name it here, and give it a case in
 //! `tests/`. If it shows what other machines do, or changes a file behind the back of the disk, let
 //! it fail in `hermetic.rs`.
 
@@ -10,15 +10,15 @@ use nix::libc;
 use syscalls::Sysno;
 
 use super::rule::Condition::{HasAnyOf, IsOneOf};
-use super::rule::Rule::{self, Fail, Pass, Refuse};
+use super::rule::Rule::{self, Fail, Pass};
 use super::rule::{emulate, emulate_if};
 
 pub(super) fn rule(call: Sysno) -> Rule {
     use Sysno::*;
 
     use super::{
-        descriptor, epoll, file, futex, io, machine, poll, process, random, signal, socket, time,
-        timer,
+        descriptor, epoll, file, futex, io, ipc, machine, pipe, poll, process, random, signal,
+        socket, time, timer,
     };
 
     match call {
@@ -41,6 +41,8 @@ pub(super) fn rule(call: Sysno) -> Rule {
         timerfd_create => emulate(timer::timerfd_create),
         timerfd_settime => emulate(timer::timerfd_settime),
         timerfd_gettime => emulate(timer::timerfd_gettime),
+        setrlimit => emulate_if(timer::setrlimit, [IsOneOf { argument: 0, values: timer::LIMITS }]),
+        prlimit64 => emulate_if(timer::prlimit64, [IsOneOf { argument: 1, values: timer::LIMITS }]),
         clock_getres | timer_getoverrun => Pass,
 
         // Threads and processes. `ptrace` reports new ones without the filter.
@@ -52,8 +54,7 @@ pub(super) fn rule(call: Sysno) -> Rule {
         waitid => emulate(process::waitid),
         clone | clone3 | fork | vfork | exit_group | set_tid_address | set_robust_list
         | get_robust_list | arch_prctl | prctl | personality | pidfd_open | getpid | getppid
-        | gettid | getpgid | getpgrp | getsid | setpgid | setsid | getrlimit | setrlimit
-        | prlimit64 => Pass,
+        | gettid | getpgid | getpgrp | getsid | setpgid | setsid | getrlimit => Pass,
         getgroups => emulate(machine::getgroups),
         getuid | geteuid | getresuid | getgid | getegid | getresgid | capget | setuid
         | setreuid | setresuid | setfsuid | setgid | setregid | setresgid | setfsgid
@@ -70,6 +71,7 @@ pub(super) fn rule(call: Sysno) -> Rule {
         | sched_setattr
         | sched_get_priority_max
         | sched_get_priority_min => Pass,
+        sched_rr_get_interval => emulate(machine::sched_rr_get_interval),
 
         // Signals.
         kill | rt_sigqueueinfo => emulate(signal::kill),
@@ -92,8 +94,7 @@ pub(super) fn rule(call: Sysno) -> Rule {
         ),
         brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
         | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
-        | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | semget | semctl
-        | process_vm_readv => Pass,
+        | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | process_vm_readv => Pass,
 
         // Descriptors.
         close => emulate(descriptor::close),
@@ -107,6 +108,9 @@ pub(super) fn rule(call: Sysno) -> Rule {
         readv => emulate(io::readv),
         write => emulate(io::write),
         writev => emulate(io::writev),
+        preadv2 => emulate(io::preadv2),
+        sendfile => emulate(io::sendfile),
+        splice => emulate(pipe::splice),
         poll => emulate(poll::poll),
         ppoll => emulate(poll::ppoll),
         select => emulate(poll::select),
@@ -137,7 +141,6 @@ pub(super) fn rule(call: Sysno) -> Rule {
         sync_file_range => emulate(file::sync_file_range),
         msync => emulate(file::msync),
         flock => emulate(file::flock),
-        openat2 => Fail(Errno::ENOSYS),
         pread64 | preadv | lseek | readahead | fadvise64 => Pass,
 
         // The same through Linux AIO.
@@ -178,8 +181,12 @@ pub(super) fn rule(call: Sysno) -> Rule {
         readlinkat => emulate(machine::readlinkat),
         setxattr | lsetxattr => emulate(file::setxattr),
         fsetxattr => emulate(file::fsetxattr),
-        chmod | fchmod | fchmodat | fchmodat2 | chown | fchown | lchown | fchownat
-        | removexattr | lremovexattr | fremovexattr => emulate(file::change_attribute),
+        chmod | chown | removexattr => emulate(file::chmod),
+        lchown | lremovexattr => emulate(file::lchown),
+        fchmod | fchown | fremovexattr => emulate(file::fchmod),
+        fchmodat => emulate(file::fchmodat),
+        fchmodat2 => emulate(file::fchmodat2),
+        fchownat => emulate(file::fchownat),
         access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | getxattr
         | lgetxattr | fgetxattr | listxattr | llistxattr | flistxattr => Pass,
 
@@ -206,38 +213,29 @@ pub(super) fn rule(call: Sysno) -> Rule {
         sendto => emulate(socket::sendto),
         sendmsg => emulate(socket::sendmsg),
         sendmmsg => emulate(socket::sendmmsg),
-        sendfile => emulate(socket::sendfile),
         recvfrom => emulate(socket::recvfrom),
         recvmsg => emulate(socket::recvmsg),
         recvmmsg => emulate(socket::recvmmsg),
         ioctl => emulate_if(socket::ioctl, [IsOneOf { argument: 1, values: socket::REQUESTS }]),
         socketpair => Pass,
-        // As for files that cannot be spliced. Go falls back to `read` only after this error.
-        splice => Fail(Errno::EINVAL),
 
-        // As on a kernel without these. Programs then use calls that are emulated.
-        io_uring_setup
-        | rseq
-        | futex_waitv
-        | vmsplice
-        | tee
-        | preadv2
-        | userfaultfd
-        | perf_event_open
-        | name_to_handle_at
-        | cachestat
-        | mseal
-        | statmount
-        | listmount
-        | landlock_create_ruleset
-        | add_key
-        | request_key
-        | keyctl => Fail(Errno::ENOSYS),
+        // Semaphores and message queues.
+        semop => emulate(ipc::semop),
+        semtimedop => emulate(ipc::semtimedop),
+        msgsnd => emulate(ipc::msgsnd),
+        msgrcv => emulate(ipc::msgrcv),
+        mq_timedsend => emulate(ipc::mq_timedsend),
+        mq_timedreceive => emulate(ipc::mq_timedreceive),
+        semget | semctl | msgget | msgctl | mq_open | mq_unlink | mq_getsetattr => Pass,
 
         // As in a container without privileges.
         clock_settime | settimeofday | adjtimex | clock_adjtime | sethostname | setdomainname
-        | syslog | reboot | bpf => Fail(Errno::EPERM),
+        | syslog | reboot | bpf | ptrace | process_vm_writev | pidfd_getfd | kcmp | chroot
+        | pivot_root | mount | umount2 | unshare | setns | swapon | swapoff | acct | iopl
+        | ioperm | init_module | finit_module | delete_module | vhangup | quotactl
+        | fanotify_init | open_by_handle_at => Fail(Errno::EPERM),
 
-        _ => Refuse,
+        // As on a kernel without them, such as `io_uring_setup`. Programs then use other calls.
+        _ => Fail(Errno::ENOSYS),
     }
 }

@@ -1,10 +1,14 @@
 //! Clocks and sleeps.
+//!
+//! The CPU clocks count the time that passes while a thread spins or makes calls without waiting.
 
+use bytemuck::{Pod, Zeroable};
+use nix::errno::Errno;
 use nix::libc::{self, clockid_t};
 
-use crate::abi::{MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
+use crate::abi::{MICROSECOND, MILLISECOND, Ptr, SECOND, TimeSpec, TimeVal};
 use crate::call::{Call, Handled, Outcome};
-use crate::clock::{GRID, UPTIME, is_wall};
+use crate::clock::{GRID, UPTIME, is_cpu, is_wall};
 use crate::tracee::clock_reads::Source;
 use crate::tracee::thread::{Event, OnSignal, Wait, WakeReason};
 
@@ -14,11 +18,31 @@ const SLEEP_MIN: u64 = MILLISECOND;
 /// The unit of `times`.
 const TICK: u64 = 10 * MILLISECOND;
 
-/// `struct rusage`. Computing takes no time, so it is always zero.
-pub(super) type Usage = [u64; 18];
+/// The processor time of a read of a CPU clock, so that no two are equal.
+const CPU_READ: u64 = 4 * MICROSECOND;
+
+/// The bit in the id of a CPU clock that tells a thread from a process. The bits above it are the
+/// inverted id of that, or of 0 for the caller.
+const OF_THREAD: clockid_t = 4;
+
+/// `struct rusage`.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+pub(super) struct Usage {
+    user_time: TimeVal,
+    others: [u64; 16],
+}
 
 pub(super) fn clock_gettime(call: &mut Call, clock: clockid_t, time: Ptr<TimeSpec>) -> Handled {
-    let now = call.clock().origin(clock) + read_clock(call);
+    if clock > libc::CLOCK_TAI {
+        return Err(Errno::EINVAL.into());
+    }
+
+    // A loop on a CPU clock must let time pass like one on any other.
+    let mut now = call.clock().origin(clock) + read_clock(call);
+    if is_cpu(clock) {
+        now = read_cpu_clock(call, clock)?;
+    }
     call.write(time, TimeSpec::from_nanos(now))?;
     answer(call, 0)
 }
@@ -38,7 +62,8 @@ pub(super) fn time(call: &mut Call, copy: Ptr<u64>) -> Handled {
 
 pub(super) fn times(call: &mut Call, times: Ptr<[u64; 4]>) -> Handled {
     let ticks = (UPTIME + read_clock(call)) / TICK;
-    call.write_unless_null(times, [0; 4])?;
+    let user_ticks = read_cpu_clock(call, libc::CLOCK_PROCESS_CPUTIME_ID)? / TICK;
+    call.write_unless_null(times, [user_ticks, 0, 0, 0])?;
     answer(call, ticks.cast_signed())
 }
 
@@ -47,6 +72,22 @@ fn read_clock(call: &mut Call) -> u64 {
     let clock = &mut call.cluster.machines[call.tracee.machine].time;
     let stack = call.attempt.registers.rsp;
     call.tracee.thread(call.number).clock_reads.read(clock, Source::Call, stack)
+}
+
+fn read_cpu_clock(call: &mut Call, clock: clockid_t) -> Result<u64, Errno> {
+    call.thread().cpu_time += CPU_READ;
+    call.process_mut().cpu_clock.pass(CPU_READ);
+
+    let (id, is_of_thread) = match clock {
+        0.. => (0, clock == libc::CLOCK_THREAD_CPUTIME_ID),
+        _ => (!(clock >> 3), clock & OF_THREAD != 0),
+    };
+    let id = if id == 0 { call.thread().inner_id } else { id };
+    let thread = call.tracee.threads.values().find(|thread| thread.inner_id == id);
+    let thread = thread.ok_or(Errno::EINVAL)?;
+
+    let process = &call.tracee.processes[&thread.process];
+    Ok(if is_of_thread { thread.cpu_time } else { process.cpu_clock.now() })
 }
 
 /// Returns the result of a call that has read the clock.
@@ -58,8 +99,14 @@ fn answer(call: &mut Call, result: i64) -> Handled {
     })
 }
 
-pub(super) fn getrusage(call: &mut Call, _who: i32, usage: Ptr<Usage>) -> Handled {
-    call.write(usage, Usage::default())?;
+pub(super) fn getrusage(call: &mut Call, who: i32, usage: Ptr<Usage>) -> Handled {
+    let time = match who {
+        libc::RUSAGE_SELF => read_cpu_clock(call, libc::CLOCK_PROCESS_CPUTIME_ID)?,
+        libc::RUSAGE_THREAD => read_cpu_clock(call, libc::CLOCK_THREAD_CPUTIME_ID)?,
+        libc::RUSAGE_CHILDREN => 0,
+        _ => return Err(Errno::EINVAL.into()),
+    };
+    call.write(usage, Usage { user_time: TimeVal::from_nanos(time), ..Usage::zeroed() })?;
     call.answer(0)
 }
 

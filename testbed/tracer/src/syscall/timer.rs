@@ -7,9 +7,12 @@ use rustix::event::PollFlags;
 
 use crate::abi::{Fd, IoVec, MICROSECOND, Ptr, SECOND, Time};
 use crate::call::{Call, Handled, Outcome};
-use crate::clock::{WAIT_MAX, is_wall};
+use crate::clock::{WAIT_MAX, is_cpu, is_wall};
 use crate::tracee::descriptor::Description;
 use crate::tracee::timer::{OnStep, SignalTimer, Timer, TimerId};
+
+/// The resources whose limits are timers.
+pub(super) const LIMITS: &[i32] = &[libc::RLIMIT_CPU as i32];
 
 /// The setting of a timer. A value of zero stops it.
 #[derive(Clone, Copy, Pod, Zeroable)]
@@ -41,10 +44,15 @@ enum TimerRef {
 
 fn find<'c>(call: &'c mut Call, named: TimerRef) -> Result<&'c mut Timer, Errno> {
     match named {
-        TimerRef::OfProcess(TimerId::Alarm) => {
-            let timer = Timer::new(libc::CLOCK_MONOTONIC);
-            let unset = SignalTimer { timer, signal: libc::SIGALRM, value: 0, thread: None };
-            Ok(&mut call.process_mut().timers.entry(TimerId::Alarm).or_insert(unset).timer)
+        TimerRef::OfProcess(id @ TimerId::Interval(which)) => {
+            let (clock, signal) = match which {
+                libc::ITIMER_REAL => (libc::CLOCK_MONOTONIC, libc::SIGALRM),
+                libc::ITIMER_VIRTUAL => (libc::CLOCK_PROCESS_CPUTIME_ID, libc::SIGVTALRM),
+                libc::ITIMER_PROF => (libc::CLOCK_PROCESS_CPUTIME_ID, libc::SIGPROF),
+                _ => return Err(Errno::EINVAL),
+            };
+            let unset = SignalTimer { timer: Timer::new(clock), signal, value: 0, thread: None };
+            Ok(&mut call.process_mut().timers.entry(id).or_insert(unset).timer)
         }
         TimerRef::OfProcess(id) => {
             Ok(&mut call.process_mut().timers.get_mut(&id).ok_or(Errno::EINVAL)?.timer)
@@ -75,14 +83,18 @@ fn exchange<const UNIT: u64>(
     old: Ptr<Setting<UNIT>>,
 ) -> Handled {
     let mut previous = *find(call, named)?;
-    previous.take_expirations(call.clock());
+    let clock = if is_cpu(previous.clock) { &call.process().cpu_clock } else { call.clock() };
+    previous.take_expirations(clock);
+
+    // A timer that is set must not report zero, which means that it is stopped.
+    let left = previous.deadline.map_or(0, |deadline| clock.left(Some(deadline)).max(UNIT));
 
     if !new.is_null() {
         let Setting { interval, value } = call.read(new)?;
         let deadline = match value.nanos()? {
             0 => None,
-            length if flags & libc::TIMER_ABSTIME == 0 => call.clock().after(length),
-            time => call.clock().after(call.clock().until(previous.clock, time)),
+            length if flags & libc::TIMER_ABSTIME == 0 => clock.after(length),
+            time => clock.after(clock.until(previous.clock, time)),
         };
         let mut timer = previous;
         timer.deadline = deadline;
@@ -97,8 +109,6 @@ fn exchange<const UNIT: u64>(
         }
     }
 
-    // A timer that is set must not report zero, which means that it is stopped.
-    let left = previous.deadline.map_or(0, |deadline| call.clock().left(Some(deadline)).max(UNIT));
     let interval = Time::from_nanos(previous.interval);
     call.write_unless_null(old, Setting { interval, value: Time::from_nanos(left) })?;
     Ok(Outcome::Return(0))
@@ -107,7 +117,7 @@ fn exchange<const UNIT: u64>(
 pub(super) fn alarm(call: &mut Call, seconds: u32) -> Handled {
     let deadline =
         if seconds == 0 { None } else { call.clock().after(u64::from(seconds) * SECOND) };
-    let timer = find(call, TimerRef::OfProcess(TimerId::Alarm))?;
+    let timer = find(call, TimerRef::OfProcess(TimerId::Interval(libc::ITIMER_REAL)))?;
     timer.interval = 0;
     let previous = std::mem::replace(&mut timer.deadline, deadline);
 
@@ -122,16 +132,35 @@ pub(super) fn setitimer(
     new: Ptr<ITimerVal>,
     old: Ptr<ITimerVal>,
 ) -> Handled {
-    // The other timers count processor time, and none passes.
-    if which != libc::ITIMER_REAL {
-        call.write_unless_null(old, Setting::zeroed())?;
-        return Ok(Outcome::Return(0));
-    }
-    exchange(call, TimerRef::OfProcess(TimerId::Alarm), 0, new, old)
+    exchange(call, TimerRef::OfProcess(TimerId::Interval(which)), 0, new, old)
 }
 
 pub(super) fn getitimer(call: &mut Call, which: i32, current: Ptr<ITimerVal>) -> Handled {
     setitimer(call, which, Ptr::NULL, current)
+}
+
+pub(super) fn setrlimit(call: &mut Call, resource: i32, new: Ptr<[u64; 2]>) -> Handled {
+    prlimit64(call, 0, resource, new)
+}
+
+/// The kernel's own limit counts real time, of which a loop that waits here takes hardly any.
+pub(super) fn prlimit64(call: &mut Call, pid: i32, _resource: i32, new: Ptr<[u64; 2]>) -> Handled {
+    let Ok([soft, hard]) = call.read(new) else { return Ok(Outcome::Pass) };
+    call.perform()?;
+
+    let id = if pid == 0 { call.process().inner_id } else { pid };
+    let process = call.tracee.processes.values_mut().find(|process| process.inner_id == id);
+    let Some(process) = process else { return Ok(Outcome::Return(0)) };
+
+    for (signal, seconds) in [(libc::SIGXCPU, soft), (libc::SIGKILL, hard)] {
+        let mut timer = Timer::new(libc::CLOCK_PROCESS_CPUTIME_ID);
+        timer.deadline = seconds.checked_mul(SECOND).filter(|limit| *limit < WAIT_MAX);
+        timer.interval = SECOND;
+
+        let timer = SignalTimer { timer, signal, value: 0, thread: None };
+        process.timers.insert(TimerId::CpuLimit(signal), timer);
+    }
+    Ok(Outcome::Return(0))
 }
 
 pub(super) fn timer_create(
@@ -148,10 +177,7 @@ pub(super) fn timer_create(
         call.read(event)?
     };
 
-    // No processor time passes, so a timer on such a clock sends no signal.
-    let counts_computing =
-        matches!(clock, ..0 | libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
-    let signal = if notify == libc::SIGEV_NONE || counts_computing { 0 } else { signal };
+    let signal = if notify == libc::SIGEV_NONE { 0 } else { signal };
     let thread = if notify == libc::SIGEV_THREAD_ID {
         call.tracee.threads.values().find(|other| other.inner_id == thread).map(|other| other.pid)
     } else {

@@ -52,7 +52,7 @@ impl Backoff {
         }
 
         if self.pause < PAUSE_AT_WORK
-            || hash_state(tracee).is_some_and(|state| !self.states.insert(state))
+            || hash_state(tracee, None).is_some_and(|state| !self.states.insert(state))
         {
             self.pause = PAUSE_MIN.max(2 * self.pause);
         }
@@ -61,13 +61,13 @@ impl Backoff {
     }
 }
 
-/// A hash of the registers and the memory of a program, unless that is too large.
-fn hash_state(tracee: &Tracee) -> Option<u64> {
+/// A hash of the registers and the memory of a program, unless that is too large. `handled` is the
+/// call whose handler is running.
+pub(crate) fn hash_state(tracee: &Tracee, handled: Option<&Attempt>) -> Option<u64> {
     let mut hasher = SipHasher13::new();
-    for thread in tracee.threads.values() {
-        if let Some(Attempt { registers, .. }) = &thread.attempt {
-            (registers.rip, sys::general_registers(registers)).hash(&mut hasher);
-        }
+    let waiting = tracee.threads.values().flat_map(|thread| &thread.attempt);
+    for Attempt { registers, .. } in waiting.chain(handled) {
+        (registers.rip, sys::general_registers(registers)).hash(&mut hasher);
     }
 
     for process in tracee.processes.values() {

@@ -51,12 +51,16 @@ impl BusyWait {
         self.memory.iter().any(|(operand, content)| operand.read(thread) != *content)
     }
 
-    /// The deadline of the next poll, or `None` if the thread has spun for too long.
-    pub(crate) fn next_poll(&self, now: u64) -> Option<u64> {
+    pub(crate) fn is_overdue(&self, now: u64) -> bool {
+        now >= self.since + SPINNING_MAX
+    }
+
+    /// The deadline of the next poll.
+    pub(crate) fn next_poll(&self, now: u64) -> u64 {
         let spun = now.saturating_sub(self.since);
 
         // A poll by the thread itself costs milliseconds, so those get ever rarer.
         let pause = if self.asks_kernel { GRID + spun / 2 } else { PAUSE_MAX.min(spun / 8) };
-        (spun < SPINNING_MAX).then_some(now + pause)
+        now + pause
     }
 }

@@ -9,7 +9,8 @@
 //! sooner, and cost more stops. Programs calibrate at their start, so a young thread gets those.
 //!
 //! No streak is early enough for a loop that extrapolates from its first nanosecond. .NET has one,
-//! so its reads are always far apart.
+//! so its reads are always far apart. So are those of a test, which may expect that two timestamps
+//! differ although they have only microseconds.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +56,7 @@ pub(crate) struct ClockReads {
     last: Option<Source>,
     /// Whether a short loan follows its last read, to see if a streak begins.
     pub(super) is_probing: bool,
-    is_always_wide: bool,
+    pub(super) is_always_wide: bool,
 }
 
 impl ClockReads {

@@ -40,8 +40,22 @@ pub(crate) enum Description {
 /// An epoll instance. The kernel's instance has the kernel's files, and this has the others.
 pub(crate) struct Epoll {
     pub(crate) copy: OwnedFd,
-    /// Those that were reported last are at the end, so that all get their turn.
     pub(crate) interests: Vec<Interest>,
+    /// The last place in its queue of ready files, and the place that the kernel's files share.
+    pub(crate) last_place: Cell<u64>,
+    pub(crate) place_of_kernel: Cell<Option<u64>>,
+}
+
+impl Epoll {
+    pub(crate) fn new(copy: OwnedFd) -> Self {
+        Self { copy, interests: Vec::new(), last_place: 0.into(), place_of_kernel: None.into() }
+    }
+
+    /// Takes the place at the end of the queue.
+    pub(crate) fn next_place(&self) -> Option<u64> {
+        self.last_place.set(self.last_place.get() + 1);
+        Some(self.last_place.get())
+    }
 }
 
 /// An emulated file in an epoll instance, as `epoll_ctl` has set it.
@@ -51,7 +65,10 @@ pub(crate) struct Interest {
     pub(crate) events: u32,
     pub(crate) data: u64,
     /// [`Readiness::wakeups`] at the last report since the interest was set.
-    pub(crate) reported: Option<u64>,
+    pub(crate) reported: Cell<Option<u64>>,
+    /// Its place in the queue. As on Linux, files are reported in the order in which they became
+    /// ready.
+    pub(crate) place: Cell<Option<u64>>,
     /// The [`Network::version`] at which its socket last had nothing to report. Each wait for an
     /// instance asks all its files several times.
     pub(crate) quiet_at: Cell<Option<u64>>,
@@ -74,6 +91,8 @@ pub(crate) struct Watch {
 #[derive(Default)]
 pub(crate) struct Descriptions {
     open: BTreeMap<DescriptionId, SharedDescription>,
+    /// The epoll instances among them.
+    epolls: Vec<DescriptionId>,
     created: u64,
 }
 
@@ -86,6 +105,9 @@ impl Descriptions {
     /// Adds a description with one descriptor.
     pub(crate) fn add(&mut self, description: Description) -> DescriptionId {
         self.created += 1;
+        if matches!(description, Description::Epoll(_)) {
+            self.epolls.push(DescriptionId(self.created));
+        }
         self.open
             .insert(DescriptionId(self.created), SharedDescription { description, descriptors: 1 });
         DescriptionId(self.created)
@@ -116,6 +138,7 @@ impl Descriptions {
             network.close(*socket);
         }
         self.open.remove(&id);
+        self.epolls.retain(|epoll| *epoll != id);
 
         // As on Linux, a closed file leaves all epoll instances.
         for other in self.open.values_mut() {
@@ -123,6 +146,14 @@ impl Descriptions {
                 epoll.interests.retain(|interest| interest.description != id);
             }
         }
+    }
+
+    pub(crate) fn epolls(&self) -> impl Iterator<Item = &Epoll> {
+        self.epolls.iter().filter_map(|id| self.epoll(*id))
+    }
+
+    pub(crate) fn epoll(&self, id: DescriptionId) -> Option<&Epoll> {
+        if let Description::Epoll(epoll) = self.get(id)? { Some(epoll) } else { None }
     }
 
     /// Whether an epoll instance has a file, directly or through other instances.
@@ -208,6 +239,27 @@ impl Poller<'_> {
         PollFlags::from_bits_retain((self.readiness(description).events & wanted) as u16)
     }
 
+    /// Gives the files that have become ready their places in the queue of an instance.
+    pub(crate) fn queue_ready(&self, epoll: &Epoll) {
+        let unqueued = epoll.interests.iter().filter(|interest| interest.place.get().is_none());
+        let mut fresh = Vec::from_iter(
+            unqueued.filter_map(|interest| Some((self.report(interest)?, interest))),
+        );
+        if fresh.is_empty() {
+            return;
+        }
+
+        if epoll.place_of_kernel.get().is_none()
+            && !sys::events(epoll.copy.as_fd(), PollFlags::IN).is_empty()
+        {
+            epoll.place_of_kernel.set(epoll.next_place());
+        }
+        fresh.sort_by_key(|(readiness, _)| readiness.wakeups);
+        for (_, interest) in fresh {
+            interest.place.set(epoll.next_place());
+        }
+    }
+
     /// What an epoll instance would report of one of its files, if anything.
     pub(crate) fn report(&self, interest: &Interest) -> Option<Readiness> {
         let version = self.network.map(Network::version);
@@ -225,7 +277,7 @@ impl Poller<'_> {
 
     fn report_of(&self, description: &Description, interest: &Interest) -> Option<Readiness> {
         let has_flag = |flag: i32| interest.events & flag.cast_unsigned() != 0;
-        if has_flag(libc::EPOLLONESHOT) && interest.reported.is_some() {
+        if has_flag(libc::EPOLLONESHOT) && interest.reported.get().is_some() {
             return None;
         }
 
@@ -233,7 +285,7 @@ impl Poller<'_> {
         if let Description::Epoll(nested) = description {
             // The kernel does not show its edges, so a nested instance is level-triggered.
             readiness.events |= u32::from(sys::events(nested.copy.as_fd(), PollFlags::IN).bits());
-        } else if has_flag(libc::EPOLLET) && interest.reported == Some(readiness.wakeups) {
+        } else if has_flag(libc::EPOLLET) && interest.reported.get() == Some(readiness.wakeups) {
             return None;
         }
 

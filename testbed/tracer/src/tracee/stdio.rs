@@ -66,6 +66,13 @@ impl Stdio {
         self.outputs.iter().find(|pipe| pipe.id == id).map(|pipe| pipe.output)
     }
 
+    pub(crate) fn append(&mut self, output: Output, bytes: &[u8]) {
+        match output {
+            Output::Stdout => self.streams.stdout.extend(bytes),
+            Output::Stderr => self.streams.stderr.extend(bytes),
+        }
+    }
+
     /// Moves input into the pipe. Returns whether any has fit.
     pub(crate) fn feed(&mut self) -> bool {
         let input = &mut self.streams.stdin;

@@ -7,9 +7,9 @@ use nix::unistd::Pid;
 
 use super::busy_wait::BusyWait;
 use super::clock_reads::ClockReads;
-use super::descriptor::{PendingSignals, Watch};
+use super::descriptor::{Handle, PendingSignals, Watch};
 use super::spin::Spin;
-use crate::abi::{Ptr, SignalSet};
+use crate::abi::{Fd, Ptr, SignalSet};
 use crate::clock::Clock;
 use crate::disk::PendingSync;
 use crate::error::{Error, LoopKind};
@@ -32,6 +32,12 @@ pub(crate) struct Thread {
     pub(crate) last_call: i64,
     /// What keeps it from running, if anything.
     pub(crate) wait: Option<Wait>,
+    /// Whether a signal has stopped its process. Its wait goes on meanwhile.
+    pub(crate) is_stopped: bool,
+    /// The virtual time that it has spent at work, in nanoseconds.
+    pub(crate) cpu_time: u64,
+    /// The processors on which it has asked to run, with one bit for each.
+    pub(crate) affinity: u64,
     /// The signal to deliver when it resumes, or 0.
     pub(crate) signal: i32,
     /// Whether a signal may have come that would end its wait.
@@ -62,6 +68,9 @@ pub(crate) struct Attempt {
     pub(crate) sync: Option<PendingSync>,
     /// A file that stays open until the call ends.
     pub(crate) file: Option<OwnedFd>,
+    /// Its file, if another thread has closed the descriptor meanwhile. The kernel can then no
+    /// longer perform the call.
+    pub(crate) held: Option<(Fd, Handle)>,
     pub(crate) announcement: Announcement,
     /// What the hook of the program has heard of it, if anything.
     pub(crate) announced: Option<CallEffect>,
@@ -91,6 +100,8 @@ pub(crate) struct Wait {
     pub(crate) deadline: Option<u64>,
     /// Whether the deadline is a time on the wall clock, and moves when that is set.
     pub(crate) follows_wall_clock: bool,
+    /// Whether it stands for computing, and so counts as processor time.
+    pub(crate) is_work: bool,
     pub(crate) on_signal: OnSignal,
     /// The signals that are blocked meanwhile, or null for the usual ones.
     pub(crate) mask: Ptr<SignalSet>,
@@ -109,8 +120,12 @@ pub(crate) enum Event {
     Signal(SignalSet),
     /// The end of a request of this context of Linux AIO.
     Completion(u64),
-    /// The end of a child.
+    /// The end, the stop or the continuation of a child.
     Child,
+    /// The end of another thread of its process.
+    Sibling,
+    /// A change of a System V semaphore or message queue.
+    Ipc,
     /// The `exec` or the end of this child of `vfork`.
     Exec(Number),
 }
@@ -143,7 +158,14 @@ impl Wait {
     /// A wait that a signal interrupts. As on Linux, one with a deadline is not restarted.
     pub(crate) fn new(event: Event, deadline: Option<u64>) -> Self {
         let on_signal = if deadline.is_some() { OnSignal::Fail } else { OnSignal::Restart };
-        Self { event, deadline, follows_wall_clock: false, on_signal, mask: Ptr::NULL }
+        Self {
+            event,
+            deadline,
+            follows_wall_clock: false,
+            is_work: false,
+            on_signal,
+            mask: Ptr::NULL,
+        }
     }
 
     /// A wait that no signal interrupts.
@@ -151,7 +173,12 @@ impl Wait {
         Self { on_signal: OnSignal::Defer, ..Self::new(event, deadline) }
     }
 
-    /// The time that a call or a computation takes.
+    /// The time that a computation or a spin takes.
+    pub(crate) fn work(deadline: u64) -> Self {
+        Self { is_work: true, ..Self::delay(deadline) }
+    }
+
+    /// The time that a call takes, or for which the thread is held back.
     pub(crate) fn delay(deadline: u64) -> Self {
         Self::uninterruptible(Event::None, Some(deadline))
     }
@@ -167,6 +194,7 @@ impl Attempt {
             progress: 0,
             sync: None,
             file: None,
+            held: None,
             announcement: Announcement::Due,
             announced: None,
         }
@@ -187,6 +215,9 @@ impl Thread {
             attempt: None,
             last_call: -1,
             wait: None,
+            is_stopped: false,
+            cpu_time: 0,
+            affinity: u64::MAX,
             signal: 0,
             may_have_signal: false,
             pending_signals: PendingSignals::default(),
@@ -203,12 +234,15 @@ impl Thread {
     }
 
     pub(crate) fn deadline(&self) -> Option<u64> {
-        self.wait.as_ref()?.deadline
+        self.wait.as_ref().filter(|_| !self.is_stopped)?.deadline
     }
 
     /// The files that it waits for.
     pub(crate) fn watches(&self) -> &[Watch] {
-        if let Some(Event::Files(watches)) = self.awaited() { watches } else { &[] }
+        match self.awaited() {
+            Some(Event::Files(watches)) if !self.is_stopped => watches,
+            _ => &[],
+        }
     }
 
     pub(crate) fn futex(&self) -> Option<&Futex> {
@@ -221,7 +255,7 @@ impl Thread {
         if self.clock_reads.is_probing {
             return None;
         }
-        self.spin.count_query(clock.now()).max(self.clock_reads.pause(clock)).map(Wait::delay)
+        self.spin.count_query(clock.now()).max(self.clock_reads.pause(clock)).map(Wait::work)
     }
 
     /// The error for its endless loop, which is at an address, or else where the thread stands.
@@ -240,6 +274,13 @@ impl Thread {
         if let (Some(wait), Some(attempt)) = (self.wait.take(), &mut self.attempt)
             && !matches!(wait.event, Event::CatchUp)
         {
+            match (wait.event, wait.is_work) {
+                (Event::Files(_), false) => {
+                    self.spin.has_timer_nearly_due = why == WakeReason::Deadline
+                }
+                (Event::Files(_), true) if why == WakeReason::Event => self.spin.note_found_input(),
+                _ => {}
+            }
             attempt.woken = Some(why);
             attempt.deadline = wait.deadline;
         }

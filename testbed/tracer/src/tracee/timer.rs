@@ -87,11 +87,15 @@ impl Timer {
 /// The name of a timer within its process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TimerId {
-    Alarm,
+    /// One of the three of `setitimer`.
+    Interval(i32),
     Posix(i32),
+    /// One of the two of `RLIMIT_CPU`, by its signal.
+    CpuLimit(i32),
 }
 
 /// A timer that sends a signal.
+#[derive(Clone)]
 pub(crate) struct SignalTimer {
     pub(crate) timer: Timer,
     /// 0 for none.

@@ -38,7 +38,7 @@ pub(super) struct Text {
     /// The offset of the function that replaces `rdtsc`. It has no name.
     pub(super) cycles: u64,
     /// The assembler fails if they need more room.
-    instructions: [[u8; 32]; 10],
+    instructions: [[u8; 32]; 11],
 }
 
 // SAFETY: The assembly below defines it as constant data with the size and the alignment of a
@@ -68,6 +68,10 @@ std::arch::global_asm!(
     .Lclock_gettime:
         cmp edi, {CLOCK_BOOTTIME}
         ja .Lask_tracer
+        cmp edi, {CLOCK_PROCESS}
+        je .Lask_tracer
+        cmp edi, {CLOCK_THREAD}
+        je .Lask_tracer
         mov r8, [rip + .Lstart + {COUNTER}]
         mov rax, [r8]
         bt rax, {WIDE_BIT}
@@ -194,6 +198,8 @@ std::arch::global_asm!(
     CLOCK_REALTIME = const libc::CLOCK_REALTIME,
     CLOCK_REALTIME_COARSE = const libc::CLOCK_REALTIME_COARSE,
     CLOCK_MONOTONIC = const libc::CLOCK_MONOTONIC,
+    CLOCK_PROCESS = const libc::CLOCK_PROCESS_CPUTIME_ID,
+    CLOCK_THREAD = const libc::CLOCK_THREAD_CPUTIME_ID,
     CLOCK_BOOTTIME = const libc::CLOCK_BOOTTIME,
     SYS_CLOCK_GETTIME = const libc::SYS_clock_gettime,
 );

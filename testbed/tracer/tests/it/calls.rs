@@ -44,10 +44,17 @@ fn ids_times_and_randomness_come_from_the_seed() {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn call_that_the_table_lacks_is_named() {
-    let error = traced(one_machine(), &Command::shell("ipcmk --queue")).unwrap_err();
-    assert!(matches!(&error, Error::Unsupported(what) if what.contains("msgget")), "{error}");
+fn call_that_the_table_lacks_fails_and_is_named() {
+    let mut tracer = start(one_machine()).unwrap();
+    let program = tracer.spawn(0, &Command::shell("! unshare --user true")).unwrap();
+    tracer.run(Duration::ZERO).unwrap();
+    assert!(tracer.status(program).unwrap().success());
+    assert!(tracer.denied(program).contains("unshare"));
+}
 
+#[test]
+#[ignore = "needs virtual time"]
+fn missing_program_is_an_error() {
     let missing = Command { program: "/no/program".into(), ..Command::default() };
     assert!(matches!(traced(one_machine(), &missing), Err(Error::Exec(_))));
 }

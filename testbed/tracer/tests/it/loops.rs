@@ -87,6 +87,31 @@ fn work_between_yields_or_polls_is_not_slowed_down_like_a_spin() {
     assert!(5 * time("polls") < time("flag"));
 }
 
+/// Regression: each turn of an event loop took up to 10 ms.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn event_loop_has_its_real_pace_and_its_spin_ends() {
+    let time = |head: &str| {
+        let script = format!("import select, time\nloop = select.epoll()\n{head}: loop.poll(0)");
+        run("/usr/bin/python3".as_ref(), &["-Sc", &script]).unwrap().time
+    };
+
+    assert!(time("for _ in range(10_000)") < Duration::from_millis(200));
+    assert!(time("while time.monotonic() < 1300") < Duration::from_secs(301));
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn spin_that_counts_is_preempted_if_that_is_allowed() {
+    let command = Command {
+        program: SPINS.clone(),
+        arguments: vec!["counted".into()],
+        is_test: true,
+        ..Command::default()
+    };
+    assert!(traced(one_machine(), &command).unwrap().time < Duration::from_millis(80));
+}
+
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn long_computation_is_no_loop() {

@@ -27,8 +27,12 @@ fn python(script: &str) -> Command {
 }
 
 fn assert_same_as_linux(script: &str) {
-    let expected = native(&python(script));
-    let ran = traced(two_machines(), &python(script)).unwrap();
+    assert_command_is_as_on_linux(&python(script));
+}
+
+fn assert_command_is_as_on_linux(command: &Command) {
+    let expected = native(command);
+    let ran = traced(two_machines(), command).unwrap();
 
     let cases = ran.stdout.lines().zip(expected.lines());
     let different: Vec<_> = cases.filter(|(traced, native)| traced != native).collect();
@@ -49,6 +53,12 @@ fn tcp_streams_flow_and_end_as_on_linux() {
 
 #[test]
 #[ignore = "needs virtual time"]
+fn test_needs_so_reuseaddr_as_on_linux() {
+    assert_command_is_as_on_linux(&Command { is_test: true, ..python("time_wait.py") });
+}
+
+#[test]
+#[ignore = "needs virtual time"]
 fn udp_behaves_as_on_linux() {
     assert_same_as_linux("udp.py");
 }
@@ -57,6 +67,18 @@ fn udp_behaves_as_on_linux() {
 #[ignore = "needs virtual time"]
 fn unix_sockets_behave_as_on_linux() {
     assert_same_as_linux("unix.py");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn loopback_and_epoll_have_the_order_of_linux() {
+    assert_same_as_linux("order.py");
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn pipes_terminals_semaphores_and_stopped_processes_behave_as_on_linux() {
+    assert_same_as_linux("processes.py");
 }
 
 #[test]
@@ -154,8 +176,7 @@ fn each_machine_has_its_own_name_address_and_loopback() {
 #[ignore = "needs virtual time"]
 fn nothing_outside_the_run_is_reached() {
     let outside = python("machines.py outside_address");
-    let error = traced(two_machines(), &outside).unwrap_err();
-    assert!(matches!(error, Error::Outside(address) if address.port() == 443), "{error}");
+    assert_eq!(traced(two_machines(), &outside).unwrap().stdout, "ETIMEDOUT\n");
     assert!(matches!(traced(one_machine(), &outside), Err(Error::Unsupported(_))));
 
     let dir = tempfile::tempdir().unwrap();

@@ -35,6 +35,8 @@ pub(super) struct Context<'a> {
     pub(super) segments: Vec<Segment>,
     /// Whether to wake the threads that wait for the socket.
     pub(super) wakes: bool,
+    /// Whether this end has closed first, and the peer has followed.
+    pub(super) enters_time_wait: bool,
     /// For the journal: what the program has sent, and the sequence numbers that it can now read.
     pub(super) written: Option<Written>,
     pub(super) received: Option<Range<u64>>,
@@ -54,6 +56,7 @@ impl<'a> Context<'a> {
             uplink,
             segments: Vec::new(),
             wakes: false,
+            enters_time_wait: false,
             written: None,
             received: None,
         }

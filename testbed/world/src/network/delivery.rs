@@ -4,23 +4,26 @@ use super::Network;
 use super::connection::Connection;
 use super::journal::{EntryId, Obstacle};
 use super::mailbox::Received;
-use super::packet::{Body, Packet, Segment};
+use super::packet::{Body, IpFields, Packet, Segment};
 use super::socket::{Family, Listener, Owner, Socket, SocketId, State};
 use super::status::{SocketError, TcpState};
 
 impl Network {
     pub(super) fn deliver(&mut self, packet: Packet, entry: Option<EntryId>) {
-        if let Body::Udp(bytes) = &packet.body {
+        if let Body::Udp(bytes, _) = &packet.body {
             self.route(packet.from, packet.to).on_datagram_arrival(bytes.len());
         }
         if !self.hosts[&packet.to].is_running() {
             return self.journal.on_loss(&packet, entry, Obstacle::HostDown);
         }
         self.journal.on_arrival(&packet, entry, self.now);
+        if packet.from == packet.to {
+            self.looped_bytes += packet.wire_bytes() as u64;
+        }
 
         match &packet.body {
             Body::Tcp(segment) => self.deliver_segment(&packet, segment),
-            Body::Udp(bytes) => self.deliver_datagram(&packet, bytes),
+            Body::Udp(bytes, fields) => self.deliver_datagram(&packet, bytes, *fields),
             Body::PortUnreachable => self.deliver_refusal(&packet),
         }
     }
@@ -90,7 +93,7 @@ impl Network {
         }
     }
 
-    fn deliver_datagram(&mut self, packet: &Packet, bytes: &[u8]) {
+    fn deliver_datagram(&mut self, packet: &Packet, bytes: &[u8], fields: IpFields) {
         let destination = packet.destination.ip();
         let mut receivers = Vec::new();
         if self.hosts[&packet.to].is_group(destination) {
@@ -110,6 +113,7 @@ impl Network {
                 truncated: 0,
                 source: Some(socket.shown(packet.source)),
                 destination: Some(destination),
+                fields,
             };
             if let State::Udp(mailbox) = &mut socket.state
                 && mailbox.push(datagram, socket.options.receive_buffer)
@@ -135,7 +139,7 @@ impl Network {
             let socket = &self.sockets[id];
             let has_protocol = match packet.body {
                 Body::Tcp(_) => socket.is_listening(),
-                Body::Udp(_) | Body::PortUnreachable => matches!(socket.state, State::Udp(_)),
+                Body::Udp(..) | Body::PortUnreachable => matches!(socket.state, State::Udp(_)),
             };
 
             has_protocol

@@ -27,6 +27,8 @@ pub(super) struct Host {
     pub(super) ports: BTreeSet<(u16, SocketId)>,
     /// The TCP connections that are not closed, by their local address and that of their peer.
     pub(super) connections: BTreeMap<(SocketAddr, SocketAddr), SocketId>,
+    /// When a connection has last entered `TIME-WAIT`, by its local address.
+    pub(super) time_wait: BTreeMap<SocketAddr, Duration>,
     next_port: u16,
     suspended_at: Option<Duration>,
     /// Total length of the suspensions that have ended.
@@ -42,6 +44,7 @@ impl Host {
             is_powered: true,
             ports: BTreeSet::new(),
             connections: BTreeMap::new(),
+            time_wait: BTreeMap::new(),
             next_port: EPHEMERAL_PORTS.start + offset as u16,
             suspended_at: None,
             suspended_for: Duration::ZERO,
@@ -80,7 +83,7 @@ impl Host {
 
     /// Whether an address stands for several hosts.
     pub(super) fn is_group(&self, address: IpAddr) -> bool {
-        self.is_broadcast(address) || (address.is_ipv4() && address.is_multicast())
+        self.is_broadcast(address) || address.is_multicast()
     }
 
     /// The host that gets the packets for a reachable address.

@@ -135,7 +135,7 @@ impl Journal {
     /// Adds a packet, unless it is part of a stream.
     pub(super) fn add_packet(&mut self, packet: &Packet, now: Duration) -> Option<EntryId> {
         let content = match &packet.body {
-            Body::Udp(bytes) => Content::of(bytes),
+            Body::Udp(bytes, _) => Content::of(bytes),
             Body::PortUnreachable => Content::Refusal,
             Body::Tcp(segment) if !segment.rst => return None,
             // Only the reset of a SYN has no sequence number.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
+use super::packet::IpFields;
 use super::status::{Readiness, SocketError, bits_if};
 
 /// Bytes of the receive buffer that a datagram takes besides its payload.
@@ -19,6 +20,8 @@ pub struct Received {
     pub source: Option<SocketAddr>,
     /// The address that a datagram was sent to.
     pub destination: Option<IpAddr>,
+    /// What else its IP header has.
+    pub fields: IpFields,
 }
 
 #[derive(Debug, Default)]

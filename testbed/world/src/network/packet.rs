@@ -39,9 +39,18 @@ pub enum Body {
     /// A TCP segment.
     Tcp(Segment),
     /// A UDP datagram.
-    Udp(Vec<u8>),
+    Udp(Vec<u8>, IpFields),
     /// ICMP's report that no UDP socket has the packet's source address.
     PortUnreachable,
+}
+
+/// The fields of an IP header that the sender of a datagram can set, and its receiver can read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IpFields {
+    /// The hop limit, or time to live. There is no router that would lower it.
+    pub hop_limit: u8,
+    /// The traffic class, or type of service.
+    pub traffic_class: u8,
 }
 
 /// A TCP segment. Sequence numbers have 64 bits, and never wrap.
@@ -75,7 +84,7 @@ impl Packet {
     pub(super) fn wire_bytes(&self) -> usize {
         match &self.body {
             Body::Tcp(segment) => segment.wire_bytes(),
-            Body::Udp(payload) => framed(payload, UDP_HEADERS),
+            Body::Udp(payload, _) => framed(payload, UDP_HEADERS),
             Body::PortUnreachable => UDP_HEADERS,
         }
     }

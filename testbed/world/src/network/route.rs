@@ -89,7 +89,7 @@ impl Route {
     /// Decides when a packet to another host arrives, if at all.
     pub(super) fn send(&mut self, packet: &Packet, now: Duration) -> Option<Arrivals> {
         // Datagrams take turns like one more connection, or a busy one would shut them all out.
-        let is_datagram = matches!(packet.body, Body::Udp(_));
+        let is_datagram = matches!(packet.body, Body::Udp(..));
         if is_datagram && now < self.datagram_room_at.min(self.link.room_at()) {
             return None;
         }
@@ -114,15 +114,9 @@ impl Route {
         Some(Arrivals { original: self.last_arrival, copy })
     }
 
-    /// The same for a packet that stays on its host, where links have no faults.
-    pub(super) fn loop_back(&mut self, packet: &Packet, earliest: Duration) -> Option<Duration> {
-        self.last_arrival = self.last_arrival.max(earliest);
-        self.admit(packet).then_some(self.last_arrival)
-    }
-
     /// Counts a datagram as in flight. Returns `false` if it must be dropped.
-    fn admit(&mut self, packet: &Packet) -> bool {
-        let Body::Udp(bytes) = &packet.body else { return true };
+    pub(super) fn admit(&mut self, packet: &Packet) -> bool {
+        let Body::Udp(bytes, _) = &packet.body else { return true };
         let fits = self.datagram_bytes + bytes.len() <= DATAGRAM_BYTES_MAX;
         if fits {
             self.datagram_bytes += bytes.len();

@@ -3,6 +3,7 @@
 
 use std::mem;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
+use std::time::Duration;
 
 use super::Network;
 use super::connection::Connection;
@@ -14,6 +15,9 @@ use super::status::{SocketError, TcpState};
 
 /// Linux's default `somaxconn`.
 const BACKLOG_MAX: usize = 4096;
+
+/// Linux's `TCP_TIMEWAIT_LEN`.
+const TIME_WAIT: Duration = Duration::from_secs(60);
 
 impl Network {
     /// Creates a socket on a host.
@@ -87,6 +91,24 @@ impl Network {
         self.occupy(id, address, |_, _| true)?;
         self.socket_mut(id).requested = address;
         Ok(())
+    }
+
+    /// Whether Linux would refuse a `bind` for lack of `SO_REUSEADDR`, since a connection on that
+    /// address is open or in `TIME-WAIT`. [`Self::bind`] leaves this check to its caller.
+    #[must_use]
+    pub fn needs_reuse(&self, id: SocketId, address: SocketAddr) -> bool {
+        let socket = &self.sockets[&id];
+        let reuses = socket.options.reuses_address || socket.options.reuses_port;
+        if reuses || socket.protocol() != Protocol::Tcp || address.port() == 0 {
+            return false;
+        }
+
+        let host = &self.hosts[&socket.host];
+        let open = host.connections.keys().map(|(local, _)| local);
+        let waiting = host.time_wait.iter().filter(|(_, since)| self.now < **since + TIME_WAIT);
+        open.chain(waiting.map(|(local, _)| local)).any(|local| {
+            local.port() == address.port() && socket.covers(address.ip().to_canonical(), local.ip())
+        })
     }
 
     fn check_conflicts(&self, id: SocketId, address: SocketAddr) -> Result<(), SocketError> {
@@ -171,11 +193,12 @@ impl Network {
     }
 
     fn start_handshake(&mut self, id: SocketId, peer: SocketAddr) -> Result<(), SocketError> {
-        if !self.is_inside(peer.ip()) {
-            return Err(SocketError::Outside(peer));
+        // Any other address that no host has stays silent, as behind a firewall.
+        let host = self.sockets[&id].host;
+        if self.hosts[&host].is_group(peer.ip()) {
+            return Err(SocketError::Unreachable);
         }
 
-        let host = self.sockets[&id].host;
         let source = self.source(id, peer.ip())?;
         if self.hosts[&host].connections.contains_key(&(source, peer)) {
             return Err(SocketError::AddressNotAvailable);
@@ -214,7 +237,9 @@ impl Network {
     }
 
     /// Whether a host of the network has this address.
-    pub(super) fn is_inside(&self, address: IpAddr) -> bool {
+    #[must_use]
+    pub fn is_inside(&self, address: IpAddr) -> bool {
+        let address = destination((address, 0).into()).ip();
         address.is_loopback() || matches!(address, IpAddr::V4(ip) if self.hosts.contains_key(&ip))
     }
 
@@ -230,11 +255,11 @@ impl Network {
 
         let has_route = match destination {
             IpAddr::V4(_) => source.is_ipv4() && !socket.options.is_v6_only,
-            IpAddr::V6(ip) => source.is_ipv6() && ip.is_loopback(),
+            IpAddr::V6(ip) => source.is_ipv6() && (ip.is_loopback() || ip.is_multicast()),
         };
         if !has_route {
             Err(SocketError::Unreachable)
-        } else if source.is_loopback() && !host.owns(destination) {
+        } else if source.is_loopback() && !host.owns(destination) && !host.is_group(destination) {
             Err(SocketError::Invalid)
         } else if host.is_broadcast(destination) && !socket.options.may_broadcast {
             Err(SocketError::Forbidden)

@@ -1,6 +1,5 @@
 //! What a program learns about a socket: its errors, its readiness and its state.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Reason why a call on a socket fails.
@@ -42,8 +41,6 @@ pub enum SocketError {
     Invalid,
     /// `EOPNOTSUPP`.
     WrongProtocol,
-    /// A TCP connection to an address that no host has. The run cannot know what would answer.
-    Outside(SocketAddr),
     /// Programs keep exceeding [`MESSAGES_PER_SECOND_MAX`](super::MESSAGES_PER_SECOND_MAX).
     Storm,
 }
@@ -53,7 +50,8 @@ pub enum SocketError {
 pub struct Readiness {
     /// Linux's `POLL*` bits.
     pub events: u32,
-    /// Grows whenever Linux would wake the socket's waiters, which is an edge for `EPOLLET`.
+    /// Grows whenever Linux would wake the socket's waiters, which is an edge for `EPOLLET`. Of two
+    /// sockets, the one that was woken later has the greater number.
     pub wakeups: u64,
 }
 
@@ -75,7 +73,7 @@ pub(super) fn bits_if(condition: bool, bits: u32) -> u32 {
     if condition { bits } else { 0 }
 }
 
-/// The states of RFC 9293, with Linux's numbers. There is no `TIME-WAIT`.
+/// The states of RFC 9293, with Linux's numbers. No socket stays in `TIME-WAIT`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the RFC defines them")]
 pub enum TcpState {

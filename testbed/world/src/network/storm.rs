@@ -11,8 +11,9 @@ pub const MESSAGES_PER_SECOND_MAX: u32 = 20_000;
 /// How far programs may be ahead of that rate, as when a replica catches up.
 const BURST: Duration = Duration::from_secs(5);
 
-/// A long write counts as one more message for each such number of bytes.
-const MESSAGE_BYTES: usize = 4 << 10;
+/// A long write counts as one more message for each such number of bytes. So one transfer at full
+/// speed is no storm.
+const MESSAGE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct StormDetector {
@@ -51,6 +52,7 @@ mod tests {
     fn only_a_lasting_excess_of_messages_or_bytes_is_a_storm() {
         assert!(!is_storm(MESSAGES_PER_SECOND_MAX + 1000, 100));
         assert!(is_storm(2 * MESSAGES_PER_SECOND_MAX, 100));
-        assert!(is_storm(200, 1 << 20));
+        assert!(!is_storm(1000, 1 << 20));
+        assert!(is_storm(3000, 1 << 20));
     }
 }

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use super::Network;
 use super::mailbox::Received;
 use super::middlebox::REQUEST_MAX;
-use super::packet::{Body, Packet};
+use super::packet::{Body, IpFields, Packet};
 use super::setup::destination;
 use super::socket::{Protocol, SocketId, State};
 use super::status::{Readiness, SocketError, Status};
@@ -55,12 +55,23 @@ impl Network {
         bytes: &[u8],
         to: Option<SocketAddr>,
     ) -> Result<usize, SocketError> {
+        self.send_with(id, bytes, to, IpFields::default())
+    }
+
+    /// The same with the fields of a datagram's header.
+    pub fn send_with(
+        &mut self,
+        id: SocketId,
+        bytes: &[u8],
+        to: Option<SocketAddr>,
+        fields: IpFields,
+    ) -> Result<usize, SocketError> {
         if self.storms.is_storm(self.now) {
             return Err(SocketError::Storm);
         }
 
         let sent = match self.protocol(id) {
-            Protocol::Udp => self.send_datagram(id, bytes, to),
+            Protocol::Udp => self.send_datagram(id, bytes, to, fields),
             Protocol::Tcp => self
                 .drive(id, |connection, context| connection.write(bytes, context))
                 .unwrap_or(Err(SocketError::BrokenPipe)),
@@ -69,9 +80,14 @@ impl Network {
         let socket = self.socket_mut(id);
         socket.request.clear();
         let has_sent = mem::replace(&mut socket.has_sent, true);
-        self.storms.count(sent, !has_sent && self.protocol(id) == Protocol::Tcp, self.now);
-        if let Some(peer) = to.map(destination).or(self.sockets[&id].peer) {
-            self.count_flow(id, peer);
+        let host = socket.host;
+        let Some(peer) = to.map(destination).or(socket.peer) else { return Ok(sent) };
+        self.count_flow(id, peer);
+
+        // Loopback takes the time of its sender, and a write that only fills the buffer is no
+        // message.
+        if !self.hosts[&host].owns(peer.ip()) && self.status(id).unsent <= sent {
+            self.storms.count(sent, !has_sent && self.protocol(id) == Protocol::Tcp, self.now);
         }
         Ok(sent)
     }
@@ -92,6 +108,7 @@ impl Network {
         id: SocketId,
         bytes: &[u8],
         to: Option<SocketAddr>,
+        fields: IpFields,
     ) -> Result<usize, SocketError> {
         // The first datagram binds a socket that has no port.
         self.occupy(id, self.sockets[&id].local, |_, _| true)?;
@@ -116,7 +133,9 @@ impl Network {
         let host = &self.hosts[&from];
         let receivers = if host.is_group(destination.ip()) {
             let loops = socket.options.loops_multicast || host.is_broadcast(destination.ip());
-            self.hosts.keys().copied().filter(|to| loops || *to != from).collect()
+            let leaves = !source.ip().is_loopback();
+            let gets_it = |to: &Ipv4Addr| if *to == from { loops } else { leaves };
+            self.hosts.keys().copied().filter(gets_it).collect()
         } else if self.is_inside(destination.ip()) {
             vec![host.next_hop(destination.ip())]
         } else {
@@ -125,7 +144,7 @@ impl Network {
         };
 
         for to in receivers {
-            let body = Body::Udp(bytes.to_vec());
+            let body = Body::Udp(bytes.to_vec(), fields);
             self.transmit(Packet { from, to, source, destination, body });
         }
         Ok(bytes.len())

@@ -36,14 +36,8 @@ fn spin_without_calls_is_refused() {
 
 #[test]
 #[ignore = "needs virtual time"]
-fn unsupported_call_is_refused() {
-    is_refused("ipcmk --queue", "msgget");
-}
-
-#[test]
-#[ignore = "needs virtual time"]
-fn connection_to_the_outside_is_refused() {
-    is_refused("bash -c 'echo > /dev/tcp/192.0.2.1/80'", "192.0.2.1:80");
+fn server_that_needs_a_denied_call_is_refused() {
+    is_refused("unshare --user true", "the system call unshare");
 }
 
 #[test]

@@ -40,14 +40,24 @@ const LISTED: [(&str, TestStatus); 12] = [
     (r"^\w+ \((?<id>(?<name>[\w.]+))\) \.\.\. (?:FAIL|ERROR)$", Failed),
 ];
 
-/// The last lines of Rust, Go, TAP and pytest if they have run no test.
+/// The last lines of Rust, Go, TAP, pytest and prove if they have run no test.
 const NONE_PASSED: &str = concat!(
     r"^test result: ok\. 0 passed; 0 failed;|^testing: warning: no tests to run$|^1\.\.0( #.*)?$|",
-    r"^(=+ )?(\d+ (skipped|deselected|warnings?),? )+in [\d.]+s( =+)?$"
+    r"^(=+ )?(\d+ (skipped|deselected|warnings?),? )+in [\d.]+s( =+)?$|^Result: NOTESTS$"
 );
 
-/// Those of Rust and pytest if they have.
-const SOME_PASSED: &str = r"^(test result: ok\. |=+ )?[1-9]\d* passed\b";
+/// Those of Rust, pytest and prove if they have.
+const SOME_PASSED: &str = concat!(
+    r"^test result: ok\. [1-9]\d* passed; 0 failed;|",
+    r"^(=+ )?[1-9]\d* passed(, \d+ [a-z ]+)* in [\d.]+s( \(.*\))?( =+)?$|^Result: PASS$"
+);
+
+/// The last line of any session of pytest.
+const END_OF_PYTEST: &str = r"^(=+ )?(\d+ \w+,? )+in [\d.]+s\b";
+
+/// That of minitest and RSpec.
+const END_OF_RUBY: &str =
+    r"^(?<all>\d+) (?:runs|examples?), .*failures.*?(?: (?<skipped>\d+) (?:skips|pending))?$";
 
 /// How a test runner reports a failed test. All fields are regular expressions for a line.
 struct Format {
@@ -117,7 +127,7 @@ impl Output {
 
     /// The failed tests of a JUnit report. The output often explains them more briefly.
     pub(super) fn explain(&self, cases: &[TestCase]) -> Vec<FailedTest> {
-        let printed = self.failed_tests();
+        let mut printed = self.failed_tests();
 
         let mut tests: Vec<FailedTest> = Vec::new();
         for TestCase { name, message, .. } in cases.iter().filter(|case| case.status == Failed) {
@@ -127,6 +137,13 @@ impl Output {
                     same.map_or_else(|| Self::new(message).end(), |test| test.excerpt.clone());
                 tests.push(FailedTest { name: name.clone(), excerpt });
             }
+        }
+
+        // Each session of pytest overwrites the report of the one before.
+        let end = regex(END_OF_PYTEST);
+        if self.0.iter().filter(|line| end.is_match(line)).count() > 1 {
+            printed.retain(|earlier| tests.iter().all(|test| test.name != earlier.name));
+            tests.extend(printed);
         }
         tests
     }
@@ -195,9 +212,21 @@ impl Output {
 
         let mut voids = Vec::from_iter(self.0.array_windows().filter_map(is_void));
         voids.extend(listed.iter().map(|test| test.status == Skipped));
+
+        let of_ruby = regex(END_OF_RUBY);
+        for counts in self.0.iter().filter_map(|line| of_ruby.captures(line)) {
+            let skipped = counts.name("skipped").map_or("0", |count| count.as_str());
+            voids.push(counts["all"] == *skipped);
+        }
+
         (voids.contains(&true) || self.has_line(NONE_PASSED))
             && !voids.contains(&false)
-            && !self.has_line(SOME_PASSED)
+            && !self.counts_a_pass()
+    }
+
+    /// Whether the totals of some runner have a test that has passed.
+    pub(super) fn counts_a_pass(&self) -> bool {
+        self.has_line(SOME_PASSED)
     }
 
     fn has_line(&self, pattern: &str) -> bool {
@@ -224,6 +253,16 @@ fn excerpt(lines: &[String], most: usize) -> String {
 mod tests {
     use super::*;
 
+    /// Regression: a known failure of the last session hid those of the earlier ones.
+    #[test]
+    fn report_does_not_hide_an_earlier_session() {
+        let session = |test| format!("FAILED a.py::{test}\n== 1 failed, 2 passed in 0.01s ==\n");
+        let reported = Output::new("not ok 1 - last").listed_tests();
+
+        let failed = Output::new(&(session("first") + &session("last"))).explain(&reported);
+        assert_eq!(Vec::from_iter(failed.into_iter().map(|test| test.name)), ["last", "first"]);
+    }
+
     #[test]
     fn only_the_count_of_a_runner_shows_that_no_test_has_run() {
         for (text, has_none) in [
@@ -235,6 +274,13 @@ mod tests {
             ("Ran 2 tests in 0.000s\n\nOK (skipped=2)", true),
             ("Ran 2 tests in 0.000s\n\nOK (skipped=1)", false),
             ("1 skipped, 1 warning in 0.01s", true),
+            ("1 passed in 0.01s\n1 skipped in 0.01s", false),
+            ("== 1 passed, 2 warnings in 61.00s (0:01:01) ==\n1 skipped in 0.01s", false),
+            ("3 passed the health check\n1 skipped in 0.01s", true),
+            ("Result: NOTESTS", true),
+            ("12 runs, 0 assertions, 0 failures, 0 errors, 12 skips", true),
+            ("12 examples, 0 failures, 2 pending", false),
+            ("0 examples, 0 failures", true),
             ("running 0 tests of the cache, all skipped", false),
         ] {
             let output = Output::new(text);

@@ -16,6 +16,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 pub use self::trust::is_harmless_setting;
+pub use self::workload::default_availability_timeout;
 use super::file::{self, WrittenPeriodic};
 use super::origin::Origin;
 use super::{Cluster, Draws, Periodic, Random, Scenario, ScenarioFile, SystemUnderTest, Transport};

@@ -8,10 +8,8 @@ use super::{Source, System, UNNAMED, Variant};
 use crate::problem::deserialize;
 use crate::workload::CommandLine;
 
-/// With one processor, many runtimes would not start the threads that can race.
 const FILE: &str = r#"
 nodes = 0
-cpus = 2
 tolerates = ["slow_threads"]
 "#;
 

@@ -78,6 +78,8 @@ pub(in crate::syscall) fn openat(
         hermetic::check_process(call, &path)?;
     }
 
+    call.tracee.has_terminal |= path.ends_with("ptmx");
+
     let only_reads_file = flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0;
     if only_reads_file {
         if let Some(fd) = machine::open_substitute(call, &path, name, flags)? {

@@ -4,13 +4,10 @@ use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use nix::libc;
-
-use crate::abi::{Fd, Ptr};
-use crate::call::{Call, Handled, Outcome};
+use crate::abi::Ptr;
+use crate::call::{Call, Failure};
 use crate::disk::Outside;
 use crate::files::seen_path;
-use crate::sys;
 
 fn with_outside(call: &Call, machine: usize, work: impl FnOnce(&mut Outside)) {
     if let Some(disk) = call.cluster.files.disk(Some(machine))
@@ -72,26 +69,12 @@ pub(super) fn note_read(call: &Call, file: &File) {
     }
 }
 
-/// Also `lsetxattr`, since a symbolic link cannot have attributes of the user.
-pub(in crate::syscall) fn setxattr(call: &mut Call, path: Ptr<u8>, name: Ptr<u8>) -> Handled {
-    let path = call.read_path_at(libc::AT_FDCWD, path)?;
-    match sys::resolve(call.pid, &path, 0) {
-        Some(file) => note_attribute(call, &file, name),
-        None => Ok(Outcome::Pass),
-    }
-}
-
-pub(in crate::syscall) fn fsetxattr(call: &mut Call, fd: Fd, name: Ptr<u8>) -> Handled {
-    let file = File::from(call.copy(fd)?);
-    note_attribute(call, &file, name)
-}
-
 /// No disk follows extended attributes. Only those of the user can hold a program's data.
-fn note_attribute(call: &mut Call, file: &File, name: Ptr<u8>) -> Handled {
+pub(super) fn note_attribute(call: &mut Call, file: &File, name: Ptr<u8>) -> Result<(), Failure> {
     let own = call.tracee.machine;
     let is_stored = !is_in_memory(call, &file.metadata()?);
     if is_stored && call.read_path(name)?.to_string_lossy().starts_with("user.") {
         with_outside(call, own, |outside| outside.note_written(&seen_path(file)));
     }
-    super::overlay::change_attribute(call)
+    Ok(())
 }

@@ -3,13 +3,6 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::call::{Call, Handled, Outcome};
-
-/// `chmod`, `chown` and the like. The tracer must see if the overlay cannot copy their file.
-pub(in crate::syscall) fn change_attribute(call: &mut Call) -> Handled {
-    call.perform().map(Outcome::Return)
-}
-
 /// Moves a directory of the host file by file, since `rename` fails with `EXDEV`. No program runs
 /// meanwhile, so none can tell. As with `rename`, `to` may be an empty directory.
 pub(super) fn move_directory(from: &Path, to: &Path) -> io::Result<()> {

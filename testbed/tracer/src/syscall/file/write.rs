@@ -211,18 +211,31 @@ pub(in crate::syscall) fn copy_file_range(
     length: u64,
 ) -> Handled {
     let source = Target::of(call, input)?;
-    let target = Target::of(call, output)?;
-    let Some(flags) = target.flags_for_writing() else { return Ok(Outcome::Pass) };
-    if flags.contains(OFlags::APPEND) || !source.metadata.is_file() {
+    if !source.metadata.is_file() {
         return Ok(Outcome::Pass);
     }
 
-    let position = |side: &Target, offset: Ptr<i64>| -> Result<u64, Failure> {
-        Ok(if offset.is_null() { tell(&side.file)? } else { unsigned(call.read(offset)?)? })
-    };
-    let available = source.metadata.len().saturating_sub(position(&source, input_offset)?);
-    let start = position(&target, output_offset)?;
-    let range = start..start + length.min(available);
+    let available = source.metadata.len().saturating_sub(position(call, &source, input_offset)?);
+    pass_copy(call, output, output_offset, length.min(available))
+}
+
+fn position(call: &Call, side: &Target, offset: Ptr<i64>) -> Result<u64, Failure> {
+    Ok(if offset.is_null() { tell(&side.file)? } else { unsigned(call.read(offset)?)? })
+}
+
+/// Lets the kernel perform a call that copies this many bytes into a file.
+pub(in crate::syscall) fn pass_copy(
+    call: &mut Call,
+    output: Fd,
+    offset: Ptr<i64>,
+    length: u64,
+) -> Handled {
+    let target = Target::of(call, output)?;
+    let flags = target.flags_for_writing().filter(|flags| !flags.contains(OFlags::APPEND));
+    let Some(flags) = flags else { return Ok(Outcome::Pass) };
+
+    let start = position(call, &target, offset)?;
+    let range = start..start + length;
     if target.space_for(call, &range) < range.end {
         return Err(Errno::ENOSPC.into());
     }

@@ -7,7 +7,7 @@ use nix::libc;
 use root::TEMPORARY;
 
 use super::net;
-use crate::abi::{Fd, Ptr};
+use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::config::Machine;
 use crate::files::number_of;
@@ -16,6 +16,12 @@ use crate::inodes::FileId;
 /// Pages that a process has mapped, and has in memory.
 const MAPPED_PAGES: u64 = 25_000;
 const RESIDENT_PAGES: u64 = 5000;
+
+/// The unit of the times in `stat`.
+const CLOCK_TICK: u64 = 10 * MILLISECOND;
+
+const SLEEPING: &str = "S (sleeping)";
+const ZOMBIE: &str = "Z (zombie)";
 
 /// Whether an entry of `/proc` stands for a process.
 pub(super) fn is_name(name: &str) -> bool {
@@ -42,13 +48,14 @@ fn directory_of(call: &Call, id: i32) -> PathBuf {
 
 /// The fixed content of a file in `/proc/PID`.
 pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<String> {
+    let id = id_of(call, name)?;
+    let start_time = call.machine().start_times.get(&id).copied().unwrap_or_default();
     if let ("self", ["stat"]) = (name, path)
         && let Some(real) = own_stat(call)
     {
-        return fixed_stat(&real);
+        return fixed_stat(&real, SLEEPING, start_time);
     }
 
-    let id = id_of(call, name)?;
     let real_path = directory_of(call, id).join(path.join("/"));
 
     // Java uses IPv6 only if this lists an address. A machine has it even if the real one has not.
@@ -64,6 +71,17 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
     let real = || {
         let path = format!("/proc/{}/root/proc/{id}/{file}", call.pid);
         fs::read_to_string(path).ok().filter(|_| has_own_ids(call))
+    };
+
+    // To the kernel, every thread that lives is stopped by the tracer.
+    let state = || match call.tracee.threads.values().find(|thread| thread.inner_id == id) {
+        Some(thread) if thread.is_stopped => "T (stopped)",
+        None if fs::read_to_string(real_path.with_file_name("status"))
+            .is_ok_and(|status| status.contains(ZOMBIE)) =>
+        {
+            ZOMBIE
+        }
+        _ => SLEEPING,
     };
 
     Some(match file {
@@ -93,12 +111,16 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
         "io" => "rchar: 0\nwchar: 0\nsyscr: 0\nsyscw: 0\nread_bytes: 0\nwrite_bytes: 0\n\
                  cancelled_write_bytes: 0\n"
             .to_owned(),
-        "stat" => fixed_stat(&real().unwrap_or_else(|| format!("{id} (program) S 1 1 1")))?,
+        "stat" => {
+            let real = real().unwrap_or_else(|| format!("{id} (program) S 1 1 1"));
+            fixed_stat(&real, state(), start_time)?
+        }
         "status" => {
+            let state = state();
             let real =
                 real().or_else(|| Some(with_id(&fs::read_to_string(real_path).ok()?, id)))?;
             let machine = &call.cluster.machines[call.tracee.machine];
-            real.lines().map(|line| fixed_status(line, machine) + "\n").collect()
+            real.lines().map(|line| fixed_status(line, machine, state) + "\n").collect()
         }
         _ => return None,
     })
@@ -118,14 +140,15 @@ fn own_stat(call: &mut Call) -> Option<String> {
 }
 
 /// `/proc/PID/stat` without figures that depend on the real machine.
-fn fixed_stat(real: &str) -> Option<String> {
+fn fixed_stat(real: &str, state: &str, start_time: u64) -> Option<String> {
     let (name, fields) = real.rsplit_once(") ")?;
 
     // After the state come the ids of the parent, the group and the session.
     let family: Vec<&str> = fields.split(' ').skip(1).take(3).collect();
     Some(format!(
-        "{name}) S {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 0 {} {RESIDENT_PAGES}{}\n",
+        "{name}) {state:.1} {} 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 {} {} {RESIDENT_PAGES}{}\n",
         family.join(" "),
+        start_time / CLOCK_TICK,
         MAPPED_PAGES * 4096,
         " 0".repeat(28)
     ))
@@ -148,13 +171,14 @@ fn with_id(status: &str, id: i32) -> String {
 }
 
 /// A line of `/proc/PID/status` without figures that depend on the real machine.
-fn fixed_status(line: &str, machine: &Machine) -> String {
+fn fixed_status(line: &str, machine: &Machine, state: &str) -> String {
     let (name, real) = line.split_once(":\t").unwrap_or((line, ""));
     let value = match name {
         "VmRSS" | "VmHWM" | "RssAnon" => &format!("{} kB", RESIDENT_PAGES * 4),
         "VmSize" | "VmPeak" => &format!("{} kB", MAPPED_PAGES * 4),
         _ if real.ends_with(" kB") => "0 kB",
-        "State" => "S (sleeping)",
+        "State" => state,
+        "Uid" | "Gid" => &format!("{0}\t{0}\t{0}\t{0}", root::USER_ID),
         "SigQ" => "0/0",
         "Groups" => "",
         "FDSize" => "1024",

@@ -99,6 +99,9 @@ impl Endpoint {
                 Ok(0) => break,
                 Ok(amount) => {
                     call.attempt.progress += amount;
+                    if direction == PollFlags::OUT && matches!(self.kind, Kind::Kernel(_)) {
+                        call.copied += amount;
+                    }
                     call.made_progress();
                 }
                 Err(Failure::Errno(Errno::EAGAIN)) => return self.wait(call, direction, flags),
@@ -163,7 +166,6 @@ fn give_up(call: &mut Call) -> Handled {
 impl From<SocketError> for Failure {
     fn from(error: SocketError) -> Self {
         Self::Errno(match error {
-            SocketError::Outside(address) => return Error::Outside(address).into(),
             SocketError::Storm => return Error::Storm.into(),
             SocketError::WouldBlock => Errno::EAGAIN,
             SocketError::InProgress => Errno::EINPROGRESS,

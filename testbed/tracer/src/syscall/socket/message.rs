@@ -44,25 +44,59 @@ struct ControlHeader {
     kind: i32,
 }
 
+/// A control message.
+pub(super) struct Control {
+    pub(super) level: i32,
+    pub(super) kind: i32,
+    pub(super) data: Vec<u8>,
+}
+
 impl Header {
     pub(in crate::syscall) fn buffers(&self, call: &Call) -> Result<Vec<IoVec>, Errno> {
         call.read_buffers(Ptr::new(self.buffers), self.buffer_count)
     }
 
-    /// The descriptors in its `SCM_RIGHTS` messages.
-    pub(super) fn rights(&self, call: &Call) -> Result<Vec<Fd>, Errno> {
+    pub(super) fn controls(&self, call: &Call) -> Result<Vec<Control>, Errno> {
         let control: Vec<u8> = call.read_array(Ptr::new(self.control.base), self.control.length)?;
         let mut rest = &control[..];
-        let mut rights = Vec::new();
+        let mut controls = Vec::new();
 
         while let Ok(ControlHeader { length, level, kind }) = leading(rest) {
             let data = rest.get(size_of::<ControlHeader>()..length).ok_or(Errno::EINVAL)?;
+            controls.push(Control { level, kind, data: data.to_vec() });
+            rest = rest.get(length.next_multiple_of(CONTROL_ALIGNMENT)..).unwrap_or_default();
+        }
+        Ok(controls)
+    }
+
+    /// The descriptors in its `SCM_RIGHTS` messages.
+    pub(super) fn rights(&self, call: &Call) -> Result<Vec<Fd>, Errno> {
+        let mut rights = Vec::new();
+        for Control { level, kind, data } in self.controls(call)? {
             if level == libc::SOL_SOCKET && kind == libc::SCM_RIGHTS {
                 rights.extend(data.chunks_exact(size_of::<Fd>()).map(pod_read_unaligned::<Fd>));
             }
-            rest = rest.get(length.next_multiple_of(CONTROL_ALIGNMENT)..).unwrap_or_default();
         }
         Ok(rights)
+    }
+
+    /// Returns control messages to the caller. The last one that has any room may be cut short.
+    pub(super) fn set_controls(&mut self, call: &Call, controls: &[Control]) -> Result<(), Errno> {
+        let mut bytes = Vec::new();
+        for &Control { level, kind, ref data } in controls {
+            let whole = size_of::<ControlHeader>() + data.len();
+            let length = whole.min(self.control.length.saturating_sub(bytes.len()));
+            if length < whole {
+                self.flags |= libc::MSG_CTRUNC;
+            }
+            if length >= size_of::<ControlHeader>() {
+                bytes.extend([bytes_of(&ControlHeader { length, level, kind }), data].concat());
+                bytes.resize(bytes.len().next_multiple_of(CONTROL_ALIGNMENT), 0);
+            }
+        }
+
+        self.control.length = call.scatter(&[self.control], 0, &bytes)?;
+        Ok(())
     }
 }
 
@@ -71,11 +105,4 @@ impl BatchEntry {
     pub(super) fn set_length(call: &Call, entry: Ptr<Self>, length: usize) -> Result<(), Errno> {
         call.write(entry.cast::<u8>().at(offset_of!(Self, length)).cast(), length as u32)
     }
-}
-
-pub(super) fn control_message(level: i32, kind: i32, data: &[u8]) -> Vec<u8> {
-    let length = size_of::<ControlHeader>() + data.len();
-    let mut message = [bytes_of(&ControlHeader { length, level, kind }), data].concat();
-    message.resize(length.next_multiple_of(CONTROL_ALIGNMENT), 0);
-    message
 }

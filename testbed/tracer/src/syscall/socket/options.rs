@@ -4,7 +4,7 @@
 //! kernel without it.
 
 use std::mem::offset_of;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -48,16 +48,24 @@ enum OptionType {
     Number {
         default: i32,
     },
+    /// A field of the IP header. -1 restores its default.
+    Byte {
+        default: i32,
+        least: i32,
+    },
 }
 
 fn stored(level: i32, name: i32) -> Result<OptionType, Errno> {
     use libc::*;
 
     Ok(match (level, name) {
-        (SOL_SOCKET, SO_DEBUG | SO_DONTROUTE | SO_OOBINLINE | SO_TIMESTAMP)
+        (SOL_SOCKET, SO_DEBUG | SO_DONTROUTE | SO_OOBINLINE | SO_TIMESTAMP | SO_TIMESTAMPNS)
+        | (SOL_SOCKET, SO_NO_CHECK | SO_RXQ_OVFL)
         | (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_THIN_LINEAR_TIMEOUTS)
         | (SOL_IP, IP_PKTINFO | IP_RECVERR | IP_RECVTOS | IP_RECVTTL)
-        | (SOL_IP, IP_FREEBIND | IP_BIND_ADDRESS_NO_PORT)
+        | (SOL_IPV6, IPV6_RECVHOPLIMIT | IPV6_RECVHOPOPTS | IPV6_RECVDSTOPTS | IPV6_RECVRTHDR)
+        | (SOL_IPV6, IPV6_RECVPATHMTU | IPV6_FREEBIND | IPV6_FLOWINFO_SEND)
+        | (SOL_IP, IP_RECVOPTS | IP_FREEBIND | IP_BIND_ADDRESS_NO_PORT)
         | (SOL_IPV6, IPV6_RECVPKTINFO | IPV6_RECVERR | IPV6_RECVTCLASS | IPV6_DONTFRAG) => {
             OptionType::Flag
         }
@@ -65,19 +73,31 @@ fn stored(level: i32, name: i32) -> Result<OptionType, Errno> {
         (SOL_SOCKET, SO_PRIORITY | SO_MARK | SO_BUSY_POLL | SO_INCOMING_CPU)
         | (SOL_TCP, TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT | TCP_WINDOW_CLAMP)
         | (SOL_IP, IP_TOS | IP_MULTICAST_IF)
-        | (SOL_IPV6, IPV6_TCLASS | IPV6_MULTICAST_IF) => OptionType::Number { default: 0 },
+        | (SOL_IPV6, IPV6_MULTICAST_IF) => OptionType::Number { default: 0 },
 
         (SOL_SOCKET, SO_RCVLOWAT | SO_SNDLOWAT)
         | (SOL_TCP, TCP_QUICKACK)
-        | (SOL_IP, IP_MTU_DISCOVER | IP_MULTICAST_TTL | IP_MULTICAST_ALL)
-        | (SOL_IPV6, IPV6_MTU_DISCOVER | IPV6_MULTICAST_HOPS | IPV6_MULTICAST_ALL) => {
-            OptionType::Number { default: 1 }
+        | (SOL_IP, IP_MTU_DISCOVER | IP_MULTICAST_ALL)
+        | (SOL_IPV6, IPV6_MTU_DISCOVER | IPV6_MULTICAST_ALL) => OptionType::Number { default: 1 },
+
+        (SOL_IP, IP_TTL) => OptionType::Byte { default: 64, least: 1 },
+        (SOL_IPV6, IPV6_UNICAST_HOPS) => OptionType::Byte { default: 64, least: 0 },
+        (SOL_IPV6, IPV6_TCLASS) => OptionType::Byte { default: 0, least: 0 },
+        (SOL_IP, IP_MULTICAST_TTL) | (SOL_IPV6, IPV6_MULTICAST_HOPS) => {
+            OptionType::Byte { default: 1, least: 0 }
         }
 
-        (SOL_IP, IP_TTL) | (SOL_IPV6, IPV6_UNICAST_HOPS) => OptionType::Number { default: 64 },
         (SOL_TCP, TCP_LINGER2) => OptionType::Number { default: 60 },
         (SOL_TCP, TCP_MAXSEG) => OptionType::Number { default: MSS as i32 },
         _ => return Err(Errno::ENOPROTOOPT),
+    })
+}
+
+pub(super) fn stored_value(options: &Options, level: i32, name: i32) -> Result<i32, Errno> {
+    Ok(match (options.others.get(&(level, name)), stored(level, name)?) {
+        (Some(value), _) => *value,
+        (None, OptionType::Flag) => 0,
+        (None, OptionType::Number { default } | OptionType::Byte { default, .. }) => default,
     })
 }
 
@@ -109,8 +129,13 @@ pub(in crate::syscall) fn setsockopt(
     }
 
     let mut options = network.options(socket).clone();
-    set(&mut options, level, name, &value)?;
-    network.set_options(socket, options);
+    match set(&mut options, level, name, &value) {
+        Ok(()) => network.set_options(socket, options),
+        Err(errno @ Errno::ENOPROTOOPT) => {
+            return call.deny(format!("setsockopt (level {level}, option {name})"), errno);
+        }
+        Err(errno) => return Err(errno.into()),
+    }
     Ok(Outcome::Return(0))
 }
 
@@ -120,7 +145,10 @@ fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(),
         Ok::<_, Errno>((nanos > 0).then(|| Duration::from_nanos(nanos)))
     };
     let group = || {
-        let address = IpAddr::V4(Ipv4Addr::from(leading::<[u8; 4]>(value)?));
+        let address = match level {
+            SOL_IP => IpAddr::from(leading::<[u8; 4]>(value)?),
+            _ => IpAddr::from(leading::<[u8; 16]>(value)?),
+        };
         if address.is_multicast() { Ok(address) } else { Err(Errno::EINVAL) }
     };
 
@@ -131,10 +159,10 @@ fn set(options: &mut Options, level: i32, name: i32, value: &[u8]) -> Result<(),
             let Linger { is_on, seconds } = leading(value)?;
             options.linger = (is_on != 0).then(|| Duration::from_secs(seconds.into()));
         }
-        (SOL_IP, libc::IP_ADD_MEMBERSHIP) => {
+        (SOL_IP, libc::IP_ADD_MEMBERSHIP) | (SOL_IPV6, libc::IPV6_ADD_MEMBERSHIP) => {
             options.groups.insert(group()?);
         }
-        (SOL_IP, libc::IP_DROP_MEMBERSHIP) => {
+        (SOL_IP, libc::IP_DROP_MEMBERSHIP) | (SOL_IPV6, libc::IPV6_DROP_MEMBERSHIP) => {
             options.groups.remove(&group()?);
         }
         (SOL_SOCKET, libc::SO_BINDTODEVICE) | (SOL_TCP, libc::TCP_CONGESTION) => {}
@@ -176,7 +204,12 @@ fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Resul
         _ => {
             let value = match stored(level, name)? {
                 OptionType::Flag => is_on.into(),
+                OptionType::Number { .. } if (level, name) == (SOL_IP, libc::IP_TOS) => {
+                    value & 0xff
+                }
                 OptionType::Number { .. } => value,
+                OptionType::Byte { default, .. } if value == -1 => default,
+                OptionType::Byte { least, .. } => within(least..=u8::MAX.into())?.cast_signed(),
             };
             options.others.insert((level, name), value);
         }
@@ -266,11 +299,7 @@ fn get_number(
         }
         (SOL_IP, libc::IP_MTU) | (SOL_IPV6, libc::IPV6_MTU) => ETHERNET_MTU as i32,
         (SOL_IPV6, libc::IPV6_V6ONLY) => options.is_v6_only.into(),
-        _ => match (options.others.get(&(level, name)), stored(level, name)?) {
-            (Some(value), _) => *value,
-            (None, OptionType::Flag) => 0,
-            (None, OptionType::Number { default }) => default,
-        },
+        _ => stored_value(options, level, name)?,
     })
 }
 

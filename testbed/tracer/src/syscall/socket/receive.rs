@@ -1,6 +1,5 @@
 //! The calls that receive.
 
-use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
@@ -10,11 +9,10 @@ use rustix::net::RecvFlags;
 use world::{Readiness, SocketId};
 
 use super::endpoint::{Endpoint, Kind};
-use super::message::{BatchEntry, Header, control_message};
-use super::{address, netlink, unix};
+use super::message::{BatchEntry, Control, Header};
+use super::{address, control, netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr, TimeSpec};
 use crate::call::{Call, Failure, Handled, Outcome};
-use crate::interface::Interface;
 
 /// Bytes that the tracer takes from a socket of the kernel in one step.
 const STEP_BYTES: usize = 64 << 10;
@@ -35,8 +33,7 @@ struct Message {
     truncated: usize,
     /// The encoded address of its sender.
     sender: Vec<u8>,
-    /// Its encoded control messages.
-    control: Vec<u8>,
+    controls: Vec<Control>,
 }
 
 /// `read` and `readv`.
@@ -78,10 +75,12 @@ fn receive(call: &mut Call, fd: Fd, buffers: &[IoVec], details: Details, flags: 
     // Without `MSG_WAITALL`, the first byte ends the wait.
     let wants_all = flags & (libc::MSG_WAITALL | libc::MSG_PEEK) == libc::MSG_WAITALL;
     let wanted = if wants_all && endpoint.is_stream(call)? { IoVec::total(buffers) } else { 1 };
+    let wants_only_bytes = matches!(details, Details::None) && flags & libc::MSG_PEEK == 0;
+    let is_taken_over = wants_only_bytes && call.held(fd).is_some();
 
     endpoint.transfer(call, PollFlags::IN, flags, wanted, |call, done| match &endpoint.kind {
         // The tracer adds only the rest of a stream that was not there at once.
-        Kind::Kernel(copy) if done == 0 => {
+        Kind::Kernel(copy) if done == 0 && !is_taken_over => {
             let length = perform_if_ready(call, &endpoint, copy)?;
             if let Details::Header(header) = details {
                 unix::on_rights_received(call, &call.read(header)?.rights(call)?, flags)?;
@@ -153,6 +152,7 @@ fn perform_if_ready(
 
     // After `shutdown`, a datagram socket reports its end only to a call that may block.
     if events.contains(PollFlags::RDHUP) {
+        unix::check_open(call)?;
         return Ok(call.perform()? as usize);
     }
     unix::perform_without_blocking(call, copy)
@@ -218,35 +218,11 @@ fn take_from_network(
         bytes: received.bytes,
         truncated: received.truncated,
         sender: received.source.map(address::encode).unwrap_or_default(),
-        control: received.destination.map(|to| packet_info(call, socket, to)).unwrap_or_default(),
+        controls: received
+            .destination
+            .map(|to| control::of_received(call, socket, to, received.fields))
+            .unwrap_or_default(),
     })
-}
-
-/// The control messages with the destination of a datagram, if the socket has asked for them.
-fn packet_info(call: &mut Call, socket: SocketId, destination: IpAddr) -> Vec<u8> {
-    let [loopback, ethernet] = Interface::of(call.machine().address);
-    let interface = if destination.is_loopback() { loopback } else { ethernet };
-    let index = interface.index.to_ne_bytes();
-
-    let options = &call.network().options(socket).others;
-    let is_set = |level, name| options.get(&(level, name)).is_some_and(|value| *value != 0);
-    let mut control = Vec::new();
-
-    if is_set(libc::SOL_IPV6, libc::IPV6_RECVPKTINFO) {
-        let address = match destination {
-            IpAddr::V4(address) => address.to_ipv6_mapped(),
-            IpAddr::V6(address) => address,
-        };
-        let info = [&address.octets()[..], &index].concat();
-        control.extend(control_message(libc::SOL_IPV6, libc::IPV6_PKTINFO, &info));
-    }
-    if let IpAddr::V4(address) = destination
-        && is_set(libc::SOL_IP, libc::IP_PKTINFO)
-    {
-        let info = [index, interface.address.octets(), address.octets()].concat();
-        control.extend(control_message(libc::SOL_IP, libc::IP_PKTINFO, &info));
-    }
-    control
 }
 
 fn write_details(call: &Call, details: Details, message: &Message) -> Result<(), Errno> {
@@ -264,12 +240,7 @@ fn write_details(call: &Call, details: Details, message: &Message) -> Result<(),
             }
 
             header.flags = if message.truncated > 0 { libc::MSG_TRUNC } else { 0 };
-            if message.control.len() <= header.control.length {
-                header.control.length = call.scatter(&[header.control], 0, &message.control)?;
-            } else {
-                header.control.length = 0;
-                header.flags |= libc::MSG_CTRUNC;
-            }
+            header.set_controls(call, &message.controls)?;
             call.write(pointer, header)
         }
     }

@@ -1,28 +1,31 @@
 //! The calls that send.
 
+use std::os::fd::OwnedFd;
+
 use nix::errno::Errno;
 use nix::libc;
 use rustix::event::PollFlags;
-use rustix::fs::{FileType, SeekFrom, seek, tell};
 use rustix::net::SendFlags;
+use world::SocketId;
 
 use super::address::Address;
 use super::endpoint::{Endpoint, Kind};
-use super::message::{BatchEntry, Header};
-use super::{dns, netlink, unix};
+use super::message::{BatchEntry, Control, Header};
+use super::{control, dns, netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr};
-use crate::call::{Call, Failure, Handled, unsupported};
+use crate::call::{Call, Failure, Handled};
 use crate::syscall::file;
 
 /// Bytes that one step offers to a socket whose room is unknown.
 const STEP_BYTES: usize = 64 << 10;
 
 #[derive(Default)]
-struct Message {
+pub(super) struct Message {
     buffers: Vec<IoVec>,
     destination: Option<Address>,
     /// The descriptors that it passes.
     rights: Vec<Fd>,
+    controls: Vec<Control>,
 }
 
 impl Message {
@@ -32,10 +35,13 @@ impl Message {
             buffers: header.buffers(call)?,
             destination: read_destination(call, Ptr::new(header.name), header.name_length)?,
             rights: header.rights(call)?,
+            controls: header.controls(call)?,
         })
     }
 
-    fn check_destination(&self, call: &Call) -> Result<(), Failure> {
+    /// Checks what a socket of the kernel is about to send.
+    fn check(&self, call: &mut Call) -> Result<(), Failure> {
+        unix::check_rights(call, &self.rights)?;
         let Some(address) = &self.destination else { return Ok(()) };
         unix::check_destination(call, address)
     }
@@ -84,11 +90,13 @@ pub(in crate::syscall) fn sendmsg(
 fn send(call: &mut Call, fd: Fd, message: &Message, flags: i32) -> Handled {
     let endpoint = Endpoint::of(call, fd)?;
     let total = IoVec::total(&message.buffers);
+    let has_only_bytes = message.destination.is_none() && message.controls.is_empty();
+    let is_taken_over = has_only_bytes && call.held(fd).is_some();
 
     endpoint.transfer(call, PollFlags::OUT, flags, total, |call, done| match &endpoint.kind {
         // The tracer adds only the rest of a stream that did not fit at once.
-        Kind::Kernel(copy) if done == 0 => {
-            message.check_destination(call)?;
+        Kind::Kernel(copy) if done == 0 && !is_taken_over => {
+            message.check(call)?;
             let sent = unix::perform_without_blocking(call, copy)?;
             unix::on_rights_sent(call, &message.rights)?;
             Ok(sent)
@@ -112,7 +120,7 @@ pub(in crate::syscall) fn sendmmsg(
 
     if let Kind::Kernel(copy) = &endpoint.kind {
         for message in &messages {
-            message.check_destination(call)?;
+            message.check(call)?;
         }
         return endpoint.transfer(call, PollFlags::OUT, flags, 1, |call, _| {
             let sent = unix::perform_without_blocking(call, copy)?;
@@ -141,40 +149,16 @@ pub(in crate::syscall) fn sendmmsg(
 pub(in crate::syscall) fn sendfile(
     call: &mut Call,
     output: Fd,
-    input: Fd,
+    source: &OwnedFd,
     offset: Ptr<u64>,
     count: usize,
 ) -> Handled {
-    if call.examine(output)?.file_type() == FileType::RegularFile {
-        return file::copy_file_range(call, input, offset.cast(), output, Ptr::NULL, count as u64);
-    }
-
-    // After `EINVAL`, programs copy with `read` and `write`, as the manual page advises.
-    let endpoint = match Endpoint::of(call, output) {
-        Err(Failure::Errno(Errno::ENOTSOCK)) => return Err(Errno::EINVAL.into()),
-        endpoint => endpoint?,
-    };
-    let source = call.examine(input)?;
-    if source.file_type() != FileType::RegularFile {
-        return Err(Errno::EINVAL.into());
-    }
-
+    let endpoint = Endpoint::of(call, output)?;
     endpoint.transfer(call, PollFlags::OUT, 0, count, |call, done| {
-        let position = if offset.is_null() { tell(&source.copy)? } else { call.read(offset)? };
-        let mut bytes = vec![0; step_limit(call, &endpoint).min(count - done)];
-        let length = rustix::io::pread(&source.copy, &mut bytes[..], position)?;
-        if length == 0 {
-            return Ok(0);
-        }
-
-        call.cluster.log.bytes(&bytes[..length]);
-        let sent = send_bytes(call, &endpoint, &bytes[..length], None, 0)?;
-        if offset.is_null() {
-            seek(&source.copy, SeekFrom::Start(position + sent as u64))?;
-        } else {
-            call.write(offset, position + sent as u64)?;
-        }
-        Ok(sent)
+        let limit = step_limit(call, &endpoint).min(count - done);
+        file::read_for_sendfile(call, source, offset, limit, |call, bytes| {
+            send_bytes(call, &endpoint, bytes, &Message::default(), 0)
+        })
     })
 }
 
@@ -196,18 +180,18 @@ fn send_part(
 ) -> Result<usize, Failure> {
     let limit = step_limit(call, endpoint);
     let bytes = call.gather(&message.buffers, skip, limit)?;
-    send_bytes(call, endpoint, &bytes, message.destination.as_ref(), flags)
+    send_bytes(call, endpoint, &bytes, message, flags)
 }
 
-fn send_bytes(
+pub(super) fn send_bytes(
     call: &mut Call,
     endpoint: &Endpoint,
     bytes: &[u8],
-    destination: Option<&Address>,
+    message: &Message,
     flags: i32,
 ) -> Result<usize, Failure> {
     if flags & libc::MSG_OOB != 0 {
-        return unsupported("sends urgent data (MSG_OOB)");
+        return call.deny("send (MSG_OOB)", Errno::EOPNOTSUPP);
     }
     // As on a kernel where TCP Fast Open is turned off.
     if flags & libc::MSG_FASTOPEN != 0 {
@@ -216,20 +200,10 @@ fn send_bytes(
 
     let is_stream = endpoint.is_stream(call)?;
     let sent = match &endpoint.kind {
-        Kind::Inet(socket) => {
-            let to = match destination {
-                Some(address) if !is_stream => {
-                    Some(address.as_destination(call.network(), *socket)?)
-                }
-                _ => None,
-            };
-            if !is_stream
-                && to.or_else(|| call.network().peer_address(*socket).ok()) == Some(dns::SERVER)
-            {
-                call.tracee.looked_up.extend(dns::queried_name(bytes));
-            }
-            call.network().send(*socket, bytes, to).map_err(Failure::from)
+        Kind::Inet(socket) if is_stream => {
+            call.network().send(*socket, bytes, None).map_err(Failure::from)
         }
+        Kind::Inet(socket) => send_datagram(call, *socket, bytes, message),
         Kind::Netlink => netlink::send(call, endpoint.fd, bytes),
         Kind::Kernel(copy) => {
             rustix::net::send(copy, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
@@ -243,4 +217,23 @@ fn send_bytes(
         call.raise(libc::SIGPIPE);
     }
     sent
+}
+
+fn send_datagram(
+    call: &mut Call,
+    socket: SocketId,
+    bytes: &[u8],
+    message: &Message,
+) -> Result<usize, Failure> {
+    let network = call.network();
+    let to = match &message.destination {
+        Some(address) => address.as_destination(network, socket)?,
+        None => network.peer_address(socket).map_err(|_| Errno::EDESTADDRREQ)?,
+    };
+    let fields = control::fields_to_send(network.options(socket), to.ip(), &message.controls)?;
+
+    if to == dns::SERVER {
+        call.tracee.looked_up.extend(dns::queried_name(bytes));
+    }
+    Ok(call.network().send_with(socket, bytes, Some(to), fields)?)
 }

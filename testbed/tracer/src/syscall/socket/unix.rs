@@ -8,23 +8,27 @@ use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
 use nix::libc;
-use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 
 use super::address::Address;
 use crate::abi::Fd;
 use crate::call::{Call, Failure, unsupported};
+use crate::sys;
 use crate::tracee::descriptor::Description;
 
 /// Where the C library looks for services of names and users. It works without them.
 const OPTIONAL_SERVICES: [&str; 2] = ["/var/run/nscd", "/run/systemd"];
 
-/// Performs the call with `O_NONBLOCK`. No other thread runs meanwhile, so none can see the flag.
 pub(super) fn perform_without_blocking(call: &mut Call, copy: &OwnedFd) -> Result<usize, Failure> {
-    let flags = fcntl_getfl(copy)?;
-    fcntl_setfl(copy, flags | OFlags::NONBLOCK)?;
-    let result = call.perform();
-    fcntl_setfl(copy, flags)?;
-    Ok(result? as usize)
+    check_open(call)?;
+    Ok(sys::without_blocking(copy, || call.perform())?? as usize)
+}
+
+/// Without its descriptor, a call can only transfer bytes: the tracer does that in its place.
+pub(super) fn check_open(call: &mut Call) -> Result<(), Failure> {
+    if call.attempt.held.is_some() {
+        return call.deny("a call on a Unix socket that was closed meanwhile", Errno::EBADF);
+    }
+    Ok(())
 }
 
 pub(super) fn bind(call: &mut Call, address: &Address) -> Result<(), Failure> {
@@ -49,16 +53,22 @@ fn check_network(call: &Call, address: &Address) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Of the emulated files, only sockets can be passed.
+pub(super) fn check_rights(call: &mut Call, rights: &[Fd]) -> Result<(), Failure> {
+    if rights.iter().any(|&fd| call.description_id(fd).is_some() && call.inet_socket(fd).is_none())
+    {
+        return call
+            .deny("sendmsg (of an epoll, timer, signal or netlink descriptor)", Errno::EINVAL);
+    }
+    Ok(())
+}
+
 /// Follows descriptors that the caller has sent.
 pub(super) fn on_rights_sent(call: &mut Call, rights: &[Fd]) -> Result<(), Failure> {
     for &fd in rights {
         if let Some(socket) = call.inet_socket(fd) {
             call.cluster.passed_sockets.add(&call.copy(fd)?, socket, call.tracee.machine)?;
             call.network().retain(socket);
-        } else if call.description_id(fd).is_some() {
-            return unsupported(
-                "passes an epoll, timer, signal or netlink descriptor over a Unix socket",
-            );
         }
     }
     Ok(())

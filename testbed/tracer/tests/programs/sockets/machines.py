@@ -70,7 +70,7 @@ def names():
 
 
 def outside_address():
-    create_connection(("203.0.113.9", 443))
+    print(attempt(create_connection, ("203.0.113.9", 443)))
 
 
 def outside_service():

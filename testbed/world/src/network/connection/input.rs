@@ -145,6 +145,7 @@ impl Connection {
     fn on_fin(&mut self, context: &mut Context) {
         self.is_read_shut = true;
         context.wakes = true;
+        context.enters_time_wait = self.state != TcpState::Established;
 
         match self.state {
             TcpState::Established => self.state = TcpState::CloseWait,

@@ -185,8 +185,6 @@ fn a_socket_is_bound_once_and_stays_within_the_network() {
     network.bind(id, address("127.0.0.1:0")).unwrap();
     assert_eq!(network.bind(id, address("127.0.0.1:9")), Err(SocketError::Invalid));
 
-    let outside = address("192.0.2.1:80");
-    assert_eq!(network.connect(id, outside), Err(SocketError::Outside(outside)));
     assert_eq!(network.connect(id, SERVICE), Err(SocketError::Invalid));
     assert_eq!(network.connect(id, address("[::1]:80")), Err(SocketError::Unreachable));
 }
@@ -197,7 +195,7 @@ fn the_unspecified_address_leads_to_loopback() {
         let Pair { mut network, listener, .. } = pair(1);
         let id = network.tcp(SERVER, Family::V6, Options::default());
         network.connect(id, address(target)).unwrap_err();
-        assert_eq!(network.next_event(), Some(network.now + LOOPBACK_LATENCY));
+        assert_eq!(network.next_event(), Some(network.now));
         network.step();
 
         let (_, peer) = network.accept(listener).unwrap();
@@ -290,4 +288,15 @@ fn only_the_first_write_of_a_connection_does_not_count_for_a_storm() {
 
     let results = [(); 3].map(|()| network.send(client, b"a", None));
     assert_eq!(results, [Ok(1), Ok(1), Err(SocketError::Storm)]);
+}
+
+#[test]
+fn outside_address_is_silent() {
+    let Pair { mut network, .. } = pair(1);
+    let id = network.tcp(CLIENT, Family::V4, Options::default());
+    let outside = address("192.0.2.1:80");
+    assert_eq!(network.connect(id, outside), Err(SocketError::InProgress));
+
+    network.wait(130 * SECOND);
+    assert_eq!(network.connect(id, outside), Err(SocketError::TimedOut));
 }

@@ -306,7 +306,7 @@ fn settings(
             "availability_timeout",
             SECOND..=HOUR,
         )?
-        .unwrap_or_else(|| availability_timeout(scenario, deadline)),
+        .unwrap_or_else(|| default_availability_timeout(scenario, deadline)),
     })
 }
 
@@ -406,7 +406,8 @@ fn promised_recovery(scenario: &Scenario) -> Option<Duration> {
 
 /// Default of `availability_timeout`. It covers this sequence: the failure of a leader is noticed,
 /// one election fails, a client waits for the old leader until its deadline, and tries again.
-fn availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
+#[must_use]
+pub fn default_availability_timeout(scenario: &Scenario, deadline: Duration) -> Duration {
     failure_detection(scenario).unwrap_or(4 * SECOND) + deadline + 2 * SECOND
 }
 

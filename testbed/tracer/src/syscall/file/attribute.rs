@@ -1,0 +1,73 @@
+//! Changes of the mode, the owner and the extended attributes of a file.
+//!
+//! Calls that name their file in the same way share a handler.
+
+use nix::libc::{AT_FDCWD, AT_SYMLINK_NOFOLLOW};
+
+use super::outside::note_attribute;
+use super::target::{Reference, file_time, resolve};
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Handled, Outcome};
+
+pub(in crate::syscall) fn chmod(call: &mut Call, path: Ptr<u8>) -> Handled {
+    change(call, AT_FDCWD, path, 0)
+}
+
+pub(in crate::syscall) fn lchown(call: &mut Call, path: Ptr<u8>) -> Handled {
+    change(call, AT_FDCWD, path, AT_SYMLINK_NOFOLLOW)
+}
+
+pub(in crate::syscall) fn fchmod(call: &mut Call, fd: Fd) -> Handled {
+    change(call, fd, Ptr::NULL, 0)
+}
+
+pub(in crate::syscall) fn fchmodat(call: &mut Call, directory: Fd, path: Ptr<u8>) -> Handled {
+    change(call, directory, path, 0)
+}
+
+pub(in crate::syscall) fn fchmodat2(
+    call: &mut Call,
+    directory: Fd,
+    path: Ptr<u8>,
+    _mode: u32,
+    flags: i32,
+) -> Handled {
+    change(call, directory, path, flags)
+}
+
+pub(in crate::syscall) fn fchownat(
+    call: &mut Call,
+    directory: Fd,
+    path: Ptr<u8>,
+    _user: u32,
+    _group: u32,
+    flags: i32,
+) -> Handled {
+    change(call, directory, path, flags)
+}
+
+/// Also `lsetxattr`, since a symbolic link cannot have attributes of the user.
+pub(in crate::syscall) fn setxattr(call: &mut Call, path: Ptr<u8>, name: Ptr<u8>) -> Handled {
+    let absolute = call.read_path_at(AT_FDCWD, path)?;
+    let Some(file) = resolve(call, &absolute, 0) else { return Ok(Outcome::Pass) };
+    note_attribute(call, &file, name)?;
+    chmod(call, path)
+}
+
+pub(in crate::syscall) fn fsetxattr(call: &mut Call, fd: Fd, name: Ptr<u8>) -> Handled {
+    let file = call.copy(fd)?.into();
+    note_attribute(call, &file, name)?;
+    fchmod(call, fd)
+}
+
+/// Performs the call, and moves the time of the file's last change.
+fn change(call: &mut Call, directory: Fd, path: Ptr<u8>, flags: i32) -> Handled {
+    let result = call.perform()?;
+
+    let file = Reference::read(call, directory, path, flags).ok();
+    if let Some(target) = file.and_then(|file| file.target(call)) {
+        let now = file_time(call);
+        call.cluster.files.update(target.info, |inode| inode.times.changed = now);
+    }
+    Ok(Outcome::Return(result))
+}
