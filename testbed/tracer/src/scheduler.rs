@@ -17,10 +17,10 @@ use crate::cluster::{Cluster, Recipient};
 use crate::error::{Error, LoopKind};
 use crate::sys::{self, Status, Stop};
 use crate::syscall;
-use crate::tracee::Tracee;
 use crate::tracee::clock_reads::Source;
 use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, WakeReason};
 use crate::tracee::timer::SignalTimer;
+use crate::tracee::{Tracee, exec};
 
 /// Number of stops after which a thread loses its turn.
 const TURN_MAX: u32 = 1000;
@@ -260,7 +260,12 @@ impl Scheduler<'_> {
                 thread.attempt = ptrace::getregs(thread.pid).ok().map(Attempt::new);
                 self.hold_early_send(number);
             }
-            Stop::Exec => self.tracee.on_exec(number, self.cluster),
+            Stop::Exec => {
+                self.tracee.on_exec(number, self.cluster);
+                if self.tracee.is_test {
+                    exec::refuse_leak_check(self.tracee.thread(number).pid)?;
+                }
+            }
             Stop::Clone { is_vfork } => {
                 *self.stops += STOPS_OF_CLONE;
                 self.tracee.on_clone(number, is_vfork, self.cluster)?;

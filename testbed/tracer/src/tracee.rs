@@ -8,7 +8,7 @@ pub(crate) mod crash;
 pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod emptied;
-mod exec;
+pub(crate) mod exec;
 mod go;
 mod held_files;
 mod job_control;

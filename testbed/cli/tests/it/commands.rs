@@ -258,7 +258,11 @@ fn failure_names_an_outside_address() {
 #[ignore = "long, needs virtual time"]
 fn leak_check_is_refused_and_not_dropped() {
     let site = Site::new();
-    site.line("run --seed 1 --env ASAN_OPTIONS=detect_leaks=1 -- true").assert(2, &["ptrace"]);
+    site.line("run --seed 1 --env ASAN_OPTIONS=detect_leaks=1 -- true").assert(2, &["leak check"]);
+
+    site.write("test.sh", "ASAN_OPTIONS=verbosity=0:detect_leaks=$1 /bin/true");
+    site.line("run --seed 1 -- sh test.sh true").assert(2, &["leak check"]);
+    site.line("run --seed 1 -- sh test.sh 0").assert(0, &[]);
 }
 
 #[test]

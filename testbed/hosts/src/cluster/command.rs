@@ -47,14 +47,6 @@ pub(super) fn start(
 ) -> io::Result<Box<dyn RunningCommand>> {
     let layout = hosts.layout();
     let mut environment = environment(layout);
-    let mut stated = words.iter().chain(environment.iter().map(|(_, value)| value));
-    if hosts.hardware().is_some() && stated.any(|text| text.contains("detect_leaks=1")) {
-        return Err(io::Error::other(
-            "the leak check needs ptrace, which virtual time uses itself; remove detect_leaks=1, \
-             or pass --backend local",
-        ));
-    }
-
     let reports = Reports::request(hosts, session, &mut environment);
     if layout.scenario().templates().is_some() {
         environment

@@ -7,6 +7,7 @@ use nix::sys::ptrace;
 use nix::unistd::Pid;
 
 use crate::abi::Ptr;
+use crate::error::Error;
 use crate::sys;
 use crate::vdso::Vdso;
 
@@ -54,4 +55,25 @@ pub(super) fn prepare(pid: Pid, random: [u8; 16]) -> Result<Option<Vdso>, Errno>
         hide(entry)?;
     }
     Ok(installed)
+}
+
+/// Fails if the environment of a new program asks for LeakSanitizer. That needs `ptrace` for
+/// itself, and without it a test of leaks would always pass.
+pub(crate) fn refuse_leak_check(pid: Pid) -> Result<(), Error> {
+    let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+    for variable in String::from_utf8_lossy(&environment).split('\0') {
+        let Some((name @ ("ASAN_OPTIONS" | "LSAN_OPTIONS"), options)) = variable.split_once('=')
+        else {
+            continue;
+        };
+
+        // The last value of an option counts.
+        let mut options = options.rsplit([':', ',', ' ', '\t', '\n']);
+        let value = options.find_map(|option| option.strip_prefix("detect_leaks="));
+        if matches!(value, Some("1" | "true" | "yes")) {
+            let request = format!("asks for a leak check (detect_leaks in {name})");
+            return Err(Error::Unsupported(request));
+        }
+    }
+    Ok(())
 }
