@@ -187,7 +187,7 @@ fn assert_shows(shown: &str, lines: usize, parts: &[&str]) {
 
 /// Regression: the whole suite printed 400 lines at its end, and kept 1.2 GB.
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn suite_prints_its_result_and_one_lost_write() {
     let out = tempfile::tempdir().unwrap();
     let path = out.path().to_str().unwrap();

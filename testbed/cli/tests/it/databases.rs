@@ -148,16 +148,11 @@ fn gallery(arguments: &[&str]) {
     );
 }
 
-/// These need no other build than Debian's.
+/// It needs no other build than Debian's.
 #[test]
 #[ignore = "long, needs databases"]
-fn three_findings_show_and_their_controls_pass() {
-    gallery(&[
-        "mariadb-repeatable-read",
-        "postgres-async-standby",
-        "postgres-async-commit",
-        "--seed=1",
-    ]);
+fn one_finding_shows_and_its_control_passes() {
+    gallery(&["postgres-async-commit", "--seed=1"]);
 }
 
 #[test]

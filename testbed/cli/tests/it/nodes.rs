@@ -170,7 +170,7 @@ fn statistics_can_be_limited() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn examples_pass_the_common_suite() {
     let site = site();
     site.line("run --bin ./raft.py --workload lin-kv --seed 1")

@@ -86,7 +86,7 @@ fn bugs_of_the_benchmark_can_be_planted() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn finds_a_crash_between_two_calls() {
     finds(&with_bug("cuts-log-before-rename"), SERVER, &["FAILURE 1", "shrunk to"]);
 }

@@ -52,7 +52,7 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
 }
 
 #[test]
-#[ignore = "long, needs servers"]
+#[ignore = "nightly, needs servers"]
 fn our_store_counts_and_scans_through_failovers_and_moves() {
     let _alone = alone();
     let site = Site::new();

@@ -29,11 +29,13 @@ pub(crate) fn site() -> Site {
 
 fn finds(workload: &str, bugs: &[(&str, &str)]) {
     let site = site();
-    let flags = format!("{NODE} -w {workload} --seeds 1..3");
-    site.line(&format!("run calm.toml rough.toml {flags}")).assert(0, &[]);
+    let flags = format!("{NODE} -w {workload}");
+    site.line(&format!("run calm.toml rough.toml {flags} --seeds 1..3")).assert(0, &[]);
 
     for (bug, sentence) in bugs {
-        site.line(&format!("run calm.toml {flags} --json -- {bug}")).assert(1, &[sentence]);
+        let run = |seed| site.line(&format!("run calm.toml {flags} --seed {seed} --json -- {bug}"));
+        let found = (1..=3).map(run).find(|ended| ended.text.contains(sentence));
+        found.unwrap_or_else(|| panic!("no seed shows {bug}")).assert(1, &[]);
     }
 }
 

@@ -147,13 +147,13 @@ fn every_trap_of_a_chapter_has_a_diagram_of_a_tested_mistake() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn some_solutions_have_all_points() {
-    Solution::Python.assert_all_points(&["1", "4 --milestone old-messages", "6 --milestone move"]);
+    Solution::Python.assert_all_points(&["1", "4 --milestone old-messages"]);
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn the_solution_in_python_has_all_points() {
-    Solution::Python.assert_all_points(&["2", "3", "4", "5", "6"]);
+    Solution::Python.assert_all_points(&["2", "3", "4", "5", "6", "6 --milestone move"]);
 }
 
 #[test]
@@ -164,28 +164,11 @@ fn the_solution_in_go_has_all_points() {
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn typical_mistakes_in_the_first_stages_lose_points() {
-    // One for each kind of fault in stage 2. The night has all.
-    let of_stage_2 = [
-        "buffered-log",
-        "log-starts-anew",
-        "reply-before-the-write",
-        "only-copy-rewritten-in-place",
-        "no-sync",
-        "partial-record-stops-the-start",
-        "no-lock-around-the-log",
-    ];
+fn some_mistakes_lose_points() {
+    // Those of stage 1, one of storage, and one of Raft. The night has all.
     Solution::Python.assert_mistakes_lose_points(|name, mistake| {
-        mistake.stage == 1 || of_stage_2.contains(&name)
+        mistake.stage == 1 || ["no-sync", "old-term-commits"].contains(&name)
     });
-}
-
-/// Each of these had all points before the scenarios aimed at them.
-#[test]
-#[ignore = "long, needs virtual time"]
-fn the_classic_mistakes_of_raft_lose_points() {
-    let classic = ["old-term-commits", "old-votes-count", "old-replies-count", "vote-forgotten"];
-    Solution::Python.assert_mistakes_lose_points(|name, _| classic.contains(&name));
 }
 
 #[test]
