@@ -279,6 +279,15 @@ fn endless_loop_leaves_its_stack_and_its_log() {
     assert!(std::fs::read_to_string(stacks).unwrap().contains("main"));
 }
 
+/// Regression: it computed for hours, and was then said to hang.
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn endless_work_between_yields_ends_its_run() {
+    let site = Site::new();
+    site.write("x.py", "import os\nwhile True: sum(range(10**6)); os.sched_yield()");
+    shell(&site, "", "python3 x.py").assert(2, &["has computed for"]);
+}
+
 #[test]
 #[ignore = "long, needs virtual time"]
 fn address_sanitizer_finds_only_what_is_there() {

@@ -27,6 +27,9 @@ use crate::tracee::thread::{Event, Number, Wait};
 const COMPUTING_MAX: Duration = Duration::from_secs(20);
 const PAUSING_MAX: Duration = Duration::from_secs(3);
 
+/// The same for a loop of a test that stops only to read the clock, to yield or to poll.
+const ASKING_MAX: Duration = Duration::from_secs(60);
+
 /// Processor time after which a thread is preempted once another has been, and the sum of these
 /// times after which the loop counts as endless after all.
 const TIME_SLICE: Duration = Duration::from_millis(10);
@@ -57,6 +60,27 @@ impl Scheduler<'_> {
     pub(super) fn compute(&mut self, number: Number) -> Result<Option<Stop>, Error> {
         self.cluster.check_interrupt()?;
 
+        let thread = &self.tracee.threads[&number];
+        if !self.tracee.is_test || thread.spin.waits == 0 {
+            return self.resume_or_pause(number);
+        }
+
+        // Forced waits move the clock. But if the thread works hard between them, the timeout of
+        // its test is hours of real time away.
+        if thread.spin.computed >= ASKING_MAX {
+            return Err(thread.in_loop(None, LoopKind::Computes(ASKING_MAX)));
+        }
+        let process = self.tracee.processes[&thread.process].pid;
+        let began = ProcessorTime::Total.of(process);
+        let stop = self.resume_or_pause(number)?;
+        if let Some(thread) = self.tracee.threads.get_mut(&number) {
+            thread.spin.computed += ProcessorTime::Total.of(process).saturating_sub(began);
+        }
+        Ok(stop)
+    }
+
+    /// The same, without a limit on the sum of several computations.
+    fn resume_or_pause(&mut self, number: Number) -> Result<Option<Stop>, Error> {
         let mut since = self.clock().now();
         let thread = self.tracee.thread(number);
         let pid = thread.pid;

@@ -8,6 +8,7 @@
 //! time at first, and ever longer if the loop never comes to rest.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::abi::{MICROSECOND, MILLISECOND};
 use crate::clock::GRID;
@@ -50,6 +51,8 @@ pub(crate) struct Spin {
     queries: u32,
     /// Number of forced waits in a row.
     pub(crate) waits: u64,
+    /// The real processor time that the thread of a test has used between those.
+    pub(crate) computed: Duration,
     has_ever_waited: bool,
     /// Number of its turns since its last input or output.
     idle_turns: u64,
@@ -71,6 +74,7 @@ impl Spin {
         self.empty_polls = 0;
         self.queries = 0;
         self.waits = 0;
+        self.computed = Duration::ZERO;
         self.idle_turns = 0;
     }
 
