@@ -94,11 +94,15 @@ def program_of(name):
     return program_of(name)
 
 
+def with_builds(word):
+    return re.sub(r"{(.*)}", lambda build: program_of(build[1]), word)
+
+
 def expanded(word):
     """A word of a command, with the path of a file of the gallery or of a build."""
     if word.endswith(".toml"):
         return os.path.relpath(HERE / word)
-    return re.sub(r"{(.*)}", lambda build: program_of(build[1]), word)
+    return with_builds(word)
 
 
 def flags_of(name, side):
@@ -176,4 +180,5 @@ def main():
     sys.exit(0 if all(is_good for is_good, _ in results.values()) else 1)
 
 
-main()
+if __name__ == "__main__":
+    main()
