@@ -31,6 +31,7 @@ mod init;
 mod libraries;
 mod losses;
 mod nodes;
+mod operators;
 mod own_system;
 mod pace;
 mod places;
