@@ -10,7 +10,6 @@ import random
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -142,38 +141,18 @@ def show(name, flags):
     return True, f"{shown}, and the control passes"
 
 
-def soak(name, flags):
-    """Searches on one core, without the scenario, until the first finding."""
-    command = ["splitbrain", "soak", f"--start={flags.seed}", "--jobs=1", "--for=10m"]
-    command += flags_of(name, "affected")
-    print("$", shlex.join(command), flush=True)
-    began = time.monotonic()
-
-    output = {"text": True, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    with subprocess.Popen(command, **output) as process:
-        found = next((line for line in process.stdout if " found: " in line), None)
-        seconds = time.monotonic() - began
-        process.send_signal(signal.SIGINT)
-        print(process.stdout.read(), flush=True)
-
-    if not found:
-        return False, "NOT FOUND"
-    return True, f"after {seconds:.0f} s, found {found.partition(' found: ')[2].strip()}"
-
-
 def main():
     known = list(GALLERY["finding"])
     parser = argparse.ArgumentParser(description=__doc__, epilog="Entries: " + ", ".join(known))
     parser.add_argument("names", nargs="+", choices=[*known, "all"], metavar="ENTRY|all")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="the first seed")
     parser.add_argument("--budget", type=int, default=120, help="seconds of search for an entry")
-    parser.add_argument("--soak", action="store_true", help="search without the entry's scenario")
     flags = parser.parse_args()
     require("splitbrain", "run `cargo xtask install`")
 
     if "all" in flags.names:
-        flags.names = [name for name in known if not flags.soak or "soak" in GALLERY["finding"][name]]
-    results = {name: (soak if flags.soak else show)(name, flags) for name in flags.names}
+        flags.names = known
+    results = {name: show(name, flags) for name in flags.names}
 
     for name, (_, text) in results.items():
         print(f"{name}: {text}")

@@ -257,6 +257,9 @@ fn fault_steps(faults: &[Fault], first: u64, last: u64) -> Vec<Step> {
         causes.extend(before.next_back());
     }
 
+    // A fault that begins within the evidence explains more than one that was there all along.
+    causes.sort_by_key(|fault| fault.from < first);
+
     let step = |at, text| Step::circumstance(at, None, "fault".to_owned(), text);
     let mut steps = Vec::new();
     for fault in causes.into_iter().take(FAULTS_MAX) {

@@ -18,7 +18,7 @@ use kv::config::Timing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use search::draw::{Generator, Rhythm};
+use search::draw::Generator;
 use testbed::seed::stream;
 use testbed::spec::scenario::{
     Count, CountUnit, DiskFault, Fault, FaultKind, MachineFault, Random, Scenario, ScheduledFault,
@@ -73,8 +73,8 @@ const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
 ];
 /// The session timeouts that are drawn: the server's default, and that of the other scenarios.
 const SESSION_TIMEOUTS: [&str; 2] = ["1s", "4s"];
-/// Share of the seeds without a theme that have a burst.
-const BURST_SHARE: f64 = 0.25;
+/// Share of the seeds without a theme whose faults are an episode, as for any other system.
+const EPISODE_SHARE: f64 = 0.25;
 /// Maximum number of operations for which a fault waits.
 const OK_COUNT_MAX: u64 = 300;
 /// Earliest start of a fault.
@@ -272,12 +272,11 @@ impl FaultDraw<'_> {
             }
         }
 
-        if theme == Theme::None && self.common.rng.random_bool(BURST_SHARE) {
-            let kind =
-                self.common.one_of(&[FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Pause]);
-            let fault = self.common.fault(kind);
-            faults.pop();
-            faults.extend(self.common.burst(&fault, Rhythm { length: 1.3, period: 1.6 }));
+        if theme == Theme::None && self.common.rng.random_bool(EPISODE_SHARE) {
+            // The generator cannot draw the argument of an action.
+            let mut kinds = KINDS.to_vec();
+            kinds.retain(|kind| *kind != FaultKind::Action(SLOW_COORDINATION));
+            return self.common.episode(&kinds);
         }
         faults
     }
@@ -368,7 +367,7 @@ mod tests {
             for fault in &drawn.faults {
                 kinds.insert(fault.fault.kind());
                 let over = match (fault.end, fault.start_by) {
-                    (End::Until(end), None) => end,
+                    (End::Until(end), _) => end,
                     (End::For(lasting), Some(start_by)) => start_by + lasting,
                     (End::WithTheWorkload, start_by) if fault.fault.is_instantaneous() => {
                         start_by.unwrap_or_default()

@@ -11,6 +11,7 @@
 //! | file | content |
 //! |---|---|
 //! | `targets.rs`, `resolve.rs` | from roles to nodes, and then to faults of single endpoints |
+//! | `first_roles.rs` | the roles that stay with their nodes |
 //! | `active.rs`, `inject.rs` | the active faults; injecting and healing faults that overlap |
 //! | `disk.rs` | faults of disks, which take effect only when the node uses its disk |
 //! | `loss.rs` | faults that never end |
@@ -27,6 +28,7 @@ pub(crate) mod clients;
 mod disk;
 pub mod effect;
 mod failover;
+mod first_roles;
 mod health;
 mod inject;
 mod loss;
@@ -49,6 +51,7 @@ use tokio::time::sleep;
 use self::active::ActiveFaults;
 use self::clients::ClientFaults;
 use self::effect::Findings;
+use self::first_roles::FirstRoles;
 use self::resolve::{Injection, resolve};
 use self::targets::ResolvedTargets;
 use self::upgrade::Changes;
@@ -80,6 +83,7 @@ pub struct Nemesis {
     actions: Arc<dyn Actions>,
     clients: Arc<ClientFaults>,
     findings: Findings,
+    first_roles: FirstRoles,
     changes: parking_lot::Mutex<Changes>,
 }
 
@@ -142,6 +146,7 @@ impl Nemesis {
             actions,
             clients: Arc::default(),
             findings: Findings::default(),
+            first_roles: FirstRoles::default(),
             changes: parking_lot::Mutex::default(),
         })
     }
@@ -203,6 +208,10 @@ impl Nemesis {
         if injection.is_empty() && !self.may_miss(scheduled) {
             let why = "it affects no link; name targets that differ";
             return FaultResult::NoEffect(why.to_owned());
+        }
+
+        if injection.is_empty() && scheduled.start_by.is_some() {
+            return FaultResult::Skipped;
         }
 
         if let Injection::Hold(faults) = &injection
@@ -358,14 +367,17 @@ impl Nemesis {
     async fn targets(&self, index: usize) -> ResolvedTargets {
         let wanted = wanted(&self.plan.scenario.faults[index]);
         let has_role = wanted.iter().any(|target| {
-            matches!(target, Target::Of(PartId::Nodes | PartId::Shard(_), Pick::Role(_)))
+            matches!(
+                target,
+                Target::Of(PartId::Nodes | PartId::Shard(_), Pick::First(_) | Pick::Role(_))
+            )
         });
         let poll_interval = if has_role { ROLE_POLL_INTERVAL } else { POLL_INTERVAL };
         let due = self.record.now();
         let mut was_vacant = false;
 
         loop {
-            let roles = self.cluster.roles(&wanted).await;
+            let roles = self.first_roles.with_present(&*self.cluster, &wanted).await;
             let found =
                 ResolvedTargets::find(&wanted, &self.plan.scenario, &roles, self.seed(), index);
             if let Some(targets) = found {

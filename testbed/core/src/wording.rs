@@ -307,7 +307,9 @@ impl<'a> Wording<'a> {
             Pick::Role(LEADER_OR_ANY) => {
                 Subject::singular("the leader (or any node, if none leads)")
             }
-            Pick::Role(name) => Subject::singular(format!("the {}{of}", name.replace('_', " "))),
+            Pick::First(_) | Pick::Role(_) => {
+                Subject::singular(format!("the {}{of}", pick.to_string().replace('_', " ")))
+            }
         }
     }
 

@@ -27,6 +27,7 @@ mod echo;
 mod kafka;
 pub mod limits;
 mod lin_kv;
+pub mod load;
 mod lock;
 mod operation;
 mod pn_counter;

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import tomllib
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -19,6 +20,9 @@ import gallery
 
 # A known failure violates only what the system does not promise.
 PASSING = ("pass", "known_failure")
+
+# Several bugs may need the same release.
+INSTALLING = threading.Lock()
 
 
 @dataclass
@@ -99,8 +103,10 @@ class ReleaseBug:
     def build(self, is_fixed):
         release = self.entry.get("control" if is_fixed else "affected", "")
         words = f"{self.entry['flags']} {release}".split()
+        with INSTALLING:
+            flags = [gallery.with_builds(word) for word in words]
         with copy_of(gallery.HERE.parent) as examples:
-            yield Build(examples / "findings", [gallery.with_builds(word) for word in words])
+            yield Build(examples / "findings", flags)
 
     def explains(self, failed_checks):
         """A release may have other bugs, too."""

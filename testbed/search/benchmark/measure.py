@@ -41,7 +41,7 @@ def interrupt_at(limit, process):
 
 def soak(build, seed, limit):
     """Searches until the first failure, or for `limit` CPU-seconds."""
-    process = build.start("soak", f"--start={seed}", "--fail-fast", "--no-shrink")
+    process = build.start("soak", f"--start={seed}", "--fail-fast", "--shrink=0")
     interrupt_at(limit, process)
     report, seconds = build.wait(process)
 
@@ -79,6 +79,7 @@ def main():
     parser.add_argument("--starts", type=int, default=3)
     parser.add_argument("--seed", type=int, default=1_000_000, help="of the first start")
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
+    parser.add_argument("--at-least", type=int, default=0, help="fail if fewer bugs are found")
     options = parser.parse_args()
 
     chosen = bugs.select(options.prefixes)
@@ -91,6 +92,8 @@ def main():
 
     if not options.correct:
         print(f"found {sum(results)} of {len(results)}")
+        if sum(results) < options.at_least:
+            sys.exit(f"at least {options.at_least} should be found")
     elif not all(results):
         sys.exit("a correct program has not passed")
 

@@ -1,17 +1,16 @@
 //! `random = { faults = 8, quiet_period = "6s" }`: each seed draws its own faults, from those that
 //! the system tolerates.
 //!
-//! Swarm testing (Groce, Zhang, Eide, Chen, Regehr, "Swarm testing", ISSTA 2012): each seed first
-//! selects a style and a subset of the kinds of faults, and then draws from these only. A run with
-//! few kinds tests each more deeply, and shows what another kind would hide. The result is an
+//! As in swarm testing (Groce, Zhang, Eide, Chen, Regehr, ISSTA 2012), a seed has only a few kinds
+//! of faults. It tests each more deeply, and shows what another kind would hide. The result is an
 //! ordinary scenario, which can be kept, replayed and shrunk.
 //!
 //! | file | what it draws |
 //! |---|---|
 //! | `generator.rs` | one fault and its target |
-//! | `generator/timing.rs` | when faults come: alone, or in bursts |
-//! | `style.rs` | the faults that belong together, and their points |
-//! | `style/absence.rs` | nodes that stay away for long, or for good |
+//! | `generator/timing.rs` | when a single fault comes |
+//! | `episode.rs` | a state, a strike in it, and its aftermath |
+//! | `deck.rs` | the choices that consecutive seeds share out |
 //! | `services.rs` | the seeds that aim at a service, and the links that they hit |
 //! | `points.rs` | the fault at one call or message |
 //! | `steps.rs` | the seeds that aim at the requests of an application |
@@ -22,6 +21,8 @@
 //! | `settings.rs` | the cluster and the workload |
 
 mod command;
+pub(crate) mod deck;
+pub(crate) mod episode;
 mod generator;
 mod members;
 pub mod periodic;
@@ -30,8 +31,8 @@ mod rollout;
 mod services;
 mod settings;
 pub(crate) mod steps;
-mod style;
 
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -39,7 +40,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Cost, CrashState, FaultKind, GeneratedFaults, Scenario, ScheduledFault,
+    Cost, CrashState, FaultKind, GeneratedFaults, Scenario, ScheduledFault, Target,
 };
 use testbed::spec::system::NEW_LEADER;
 use testbed::units::millis;
@@ -47,12 +48,28 @@ use testbed::workload::limits::Limits;
 use testbed::workload::settings::CALM_PERIOD;
 
 pub(crate) use self::command::HOLDS_OF_COMMANDS;
-pub use self::generator::{Generator, Rhythm};
-use self::services::Aim;
-use self::style::Composer;
+use self::episode::{Episode, Purpose, Recipe, State, Subject};
+pub use self::generator::Generator;
+use self::generator::timing::in_order;
+use self::settings::Traffic;
 use crate::repertoire::Repertoire;
 use crate::survey::Survey;
 use crate::victims;
+
+/// The drift of a clock that any system must bear, since NTP allows for it.
+const DRIFT_PPM_MAX: i64 = 100;
+
+/// The `min_ok` of a run whose length is drawn. Its lead-in alone has more.
+const MIN_OK: u64 = 3;
+
+/// What a seed has drawn for some hosts, so that a soak can tell what has come of it.
+#[derive(Clone, Debug)]
+pub(crate) struct Intent {
+    pub(crate) hosts: Target,
+    pub(crate) recipe: Recipe,
+    /// The indexes of its faults in the scenario.
+    pub(crate) faults: Vec<(Purpose, usize)>,
+}
 
 /// Draws the scenario of a seed for real programs.
 pub(crate) fn random(
@@ -60,53 +77,171 @@ pub(crate) fn random(
     repertoire: &Repertoire,
     survey: &Survey,
     seed: u64,
-) -> Scenario {
+) -> (Scenario, Vec<Intent>) {
     if scenario.command().is_some() {
-        return command::draw(scenario, repertoire, survey, seed);
+        return (command::draw(scenario, repertoire, survey, seed), Vec::new());
     }
 
-    let aims = services::aims(&scenario, repertoire, seed);
-    let aims_at_steps = steps::has_turn(&scenario, repertoire, survey, seed);
-
-    let mut rng = stream(seed, "settings", 0);
-    if aims_at_steps {
-        settings::draw_for_steps(&mut scenario, &repertoire.limits, &mut rng);
-    } else {
-        settings::draw(&mut scenario, &repertoire.limits, aims[0].style, &mut rng);
-    }
+    let rng = &mut stream(seed, "scenario", 0);
+    settings::nodes(&mut scenario, &repertoire.limits, rng);
     scenario.generated = GeneratedFaults::after(&scenario);
+    let has_rollout = rollout::is_due(&scenario, repertoire, rng);
 
-    let mut rng = stream(seed, "scenario", 0);
-    let mut faults: Vec<_> = if aims_at_steps {
-        steps::faults(&scenario, repertoire, survey, &mut rng)
+    let mut faults = Vec::new();
+    let mut intents = Vec::new();
+    let at_steps = steps::turn(&scenario, repertoire, survey, seed);
+    if at_steps.choice {
+        settings::draw_for_steps(&mut scenario, &repertoire.limits, survey, rng);
+        faults = steps::faults(&scenario, repertoire, survey, rng);
     } else {
-        aims.into_iter()
-            .flat_map(|aim| faults(&scenario, repertoire, survey, aim, &mut rng))
-            .collect()
-    };
-    members::aim(&mut faults, &scenario, seed);
-    rollout::draw(&scenario, repertoire, &mut faults, &mut stream(seed, "rollout", 0));
-    faults.sort_by_key(ScheduledFault::due);
+        let recipes = recipes(&scenario, repertoire, survey, has_rollout, at_steps.turn);
+        let traffic =
+            recipes.first().map_or(Traffic::Spread, |(_, recipe)| Traffic::of(recipe, rng));
+        settings::draw(&mut scenario, &repertoire.limits, survey, traffic, rng);
 
-    // A file with two equal faults is refused, and this scenario must be valid as a file.
-    for fault in faults {
-        if !scenario.faults.contains(&fault) {
-            scenario.faults.push(fault);
+        for (subject, recipe) in &recipes {
+            let parts_max = repertoire.limits.faults / recipes.len() as u32;
+            let generator = &mut generator(&scenario, repertoire, subject, rng);
+            let episode = episode::compose(generator, subject, *recipe, parts_max);
+            fit_workload(&mut scenario, subject, &episode, repertoire.limits.quiet_period);
+
+            let mut intent = Intent { hosts: subject.hosts, recipe: *recipe, faults: Vec::new() };
+            for (purpose, mut fault) in episode.faults {
+                if !subject.hosts.is_node() {
+                    services::redirect(&mut fault, subject.hosts, &scenario, rng);
+                }
+                intent.faults.push((purpose, faults.len()));
+                faults.push(fault);
+            }
+            intents.push(intent);
         }
     }
 
-    draw_crash_state(&mut scenario, &mut stream(seed, "crash state", 0));
+    members::aim(&mut faults, &scenario, seed);
+    if has_rollout {
+        rollout::draw(&scenario, repertoire, &mut faults, rng);
+    }
+    add_in_order(&mut scenario, &faults, &mut intents);
+
+    draw_disks(&mut scenario, rng);
     allow_early_end(&mut scenario, repertoire.limits.quiet_period);
-    scenario
+    (scenario, intents)
+}
+
+/// A short run in which the nodes get into a state, and the time that they spend in it.
+pub(crate) fn rehearsal(
+    mut scenario: Scenario,
+    repertoire: &Repertoire,
+    survey: &Survey,
+    state: State,
+    seed: u64,
+) -> (Scenario, Range<Duration>) {
+    let subject = Subject::new(&scenario, repertoire, survey, Target::ALL);
+    let rng = &mut stream(seed, &state.to_string(), 0);
+    let (episode, time) =
+        episode::rehearse(&mut generator(&scenario, repertoire, &subject, rng), &subject, state);
+
+    let time = Duration::from_millis(time.start)..Duration::from_millis(time.end);
+    scenario.workload.duration = time.end;
+    scenario.workload.load = episode.load;
+    scenario.faults.extend(episode.faults.into_iter().map(|(_, fault)| fault));
+    (scenario, time)
+}
+
+/// The hosts that a seed aims at, each with its recipe.
+fn recipes<'a>(
+    scenario: &Scenario,
+    repertoire: &'a Repertoire,
+    survey: &'a Survey,
+    has_rollout: bool,
+    turn: u64,
+) -> Vec<(Subject<'a>, Recipe)> {
+    let aims = services::aims(scenario, repertoire, turn);
+    let is_shared = aims.choice.len() > 1;
+
+    let mut recipes = Vec::new();
+    for hosts in aims.choice {
+        let mut subject = Subject::new(scenario, repertoire, survey, hosts);
+        if is_shared || has_rollout {
+            subject = subject.beside_other_faults();
+        }
+
+        // The command of an action may need the service that the other faults take away.
+        subject.kinds.retain(|kind| !(is_shared && matches!(kind, FaultKind::Action(_))));
+        if subject.can_fail() {
+            let recipe = Recipe::draw(&subject, aims.turn);
+            recipes.push((subject, recipe));
+        }
+    }
+    recipes
+}
+
+fn generator<'a>(
+    scenario: &'a Scenario,
+    repertoire: &Repertoire,
+    subject: &Subject<'_>,
+    rng: &'a mut StdRng,
+) -> Generator<'a> {
+    let survey = subject.survey;
+    let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
+    generator.disk_faults = repertoire.disk_faults_at(scenario, subject.hosts);
+    generator.disk_faults.retain(|fault| !fault.destroys_data());
+    generator.drift_ppm_max = DRIFT_PPM_MAX;
+    generator.earliest_ms = millis(survey.warm_up).min(generator.latest_ms / 2);
+
+    generator.role = victims::roles(scenario).choose(generator.rng).copied();
+    if survey.knows_leaders && scenario.variant().roles.get(&NEW_LEADER).is_some() {
+        generator.role = Some(NEW_LEADER);
+    }
+    if !survey.timeouts.is_empty() {
+        generator.timeouts.clone_from(&survey.timeouts);
+    }
+    generator
+}
+
+/// Gives the workload the load of an episode, and its length if that may vary.
+fn fit_workload(
+    scenario: &mut Scenario,
+    subject: &Subject<'_>,
+    episode: &Episode,
+    quiet_period: Duration,
+) {
+    let workload = &mut scenario.workload;
+    let end = Duration::from_millis(episode.end_ms);
+    workload.load.0.extend(episode.load.0.iter().filter(|change| change.at.0 <= end));
+
+    let is_idle = episode.load.factor_before(Duration::MAX) == 0.0;
+    if !episode.load.0.is_empty() && !is_idle {
+        workload.load.set(end, 1.0);
+    }
+    if subject.room_ms.is_some() {
+        let rest = if is_idle { Duration::ZERO } else { quiet_period };
+        workload.duration = (end + rest + Duration::from_millis(10)).max(Duration::from_secs(1));
+        workload.stated_min_ok = Some(workload.min_ok().min(MIN_OK));
+    }
+}
+
+/// Adds faults by their times, and lets the intents that refer to them follow.
+fn add_in_order(scenario: &mut Scenario, faults: &[ScheduledFault], intents: &mut [Intent]) {
+    scenario.faults.extend(in_order(faults));
+    for (_, index) in intents.iter_mut().flat_map(|intent| &mut intent.faults) {
+        *index =
+            scenario.faults.iter().position(|added| *added == faults[*index]).expect("it is added");
+    }
 }
 
 /// Draws one state for all disks: a replica that kept more would hide what the others lose.
-fn draw_crash_state(scenario: &mut Scenario, rng: &mut StdRng) {
-    let cuts_power = scenario.faults.iter().any(|drawn| drawn.fault.kind() == FaultKind::PowerLoss);
+fn draw_disks(scenario: &mut Scenario, rng: &mut StdRng) {
+    let has_state = scenario.faults.iter().any(|drawn| drawn.fault.kind() == FaultKind::PowerLoss);
 
     // Half of all runs keep the default, which best shows the most common flaw, a missing sync.
-    if cuts_power && scenario.crash_state.is_none() && rng.random() {
+    if has_state && scenario.crash_state.is_none() && rng.random() {
         scenario.crash_state = partial_states(scenario).choose(rng).copied();
+    }
+
+    // A file that the first start does not sync would hide all other flaws.
+    if scenario.faults.iter().any(|drawn| drawn.fault.cuts_power()) {
+        scenario.old_disks |= rng.random_ratio(3, 4);
     }
 }
 
@@ -124,45 +259,9 @@ fn allow_early_end(scenario: &mut Scenario, quiet_period: Duration) {
     if scenario.profile().cost == Cost::High
         && scenario.limits == Limits::default()
         && !spare.is_zero()
+        && !scenario.workload.ends_idle()
     {
         let shortest = scenario.workload.duration.saturating_sub(spare).max(CALM_PERIOD);
         scenario.workload.min_duration.get_or_insert(shortest);
     }
-}
-
-fn faults(
-    scenario: &Scenario,
-    repertoire: &Repertoire,
-    survey: &Survey,
-    Aim { target, style, is_shared }: Aim,
-    rng: &mut StdRng,
-) -> Vec<ScheduledFault> {
-    // The command of an action may need the service that the other faults take away.
-    let mut allowed = repertoire.kinds_at(scenario, target);
-    allowed.retain(|kind| !(is_shared && matches!(kind, FaultKind::Action(_))));
-    if allowed.is_empty() {
-        return Vec::new();
-    }
-
-    let survey = survey.of(target);
-
-    let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
-    generator.disk_faults = repertoire.disk_faults_at(scenario, target);
-    generator.earliest_ms = millis(survey.warm_up);
-    generator.role = victims::roles(scenario).choose(generator.rng).copied();
-    if survey.knows_leaders && scenario.variant().roles.get(&NEW_LEADER).is_some() {
-        generator.role = Some(NEW_LEADER);
-    }
-    if !survey.timeouts.is_empty() {
-        generator.timeouts.clone_from(&survey.timeouts);
-    }
-
-    let most = if is_shared { repertoire.limits.faults / 2 } else { repertoire.limits.faults };
-    let mut faults = Composer { generator, survey, allowed: &allowed }.faults(style, most);
-    if !target.is_node() {
-        for fault in &mut faults {
-            services::redirect(fault, target, scenario, rng);
-        }
-    }
-    faults
 }

@@ -15,8 +15,8 @@ use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{
-    End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile, ScheduledFault,
-    Start, Target, Transport, default_availability_timeout, suite,
+    DiskFault, End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile,
+    ScheduledFault, Start, Target, Transport, default_availability_timeout, suite,
 };
 use testbed::spec::system::{CAN_LOSE, LEADER_OR_ANY};
 use testbed::workload::limits::Limits;
@@ -226,6 +226,7 @@ pub(crate) fn stretched(mut scenario: Scenario, pace: u32) -> Scenario {
     let mut times =
         vec![&mut workload.duration, &mut workload.skip, &mut workload.availability_timeout];
     times.extend(&mut workload.min_duration);
+    times.extend(workload.load.0.iter_mut().map(|change| &mut change.at.0));
     times.extend(workload.kind.is_eventual().then_some(&mut workload.convergence));
     for time in times {
         *time = (*time * pace).min(HOUR);
@@ -247,8 +248,10 @@ pub(crate) fn stretched(mut scenario: Scenario, pace: u32) -> Scenario {
             Fault::Network { conditions, .. } if is_routed => {
                 times.push(&mut conditions.delay);
                 times.extend(&mut conditions.reorder_delay);
+                times.extend(&mut conditions.late_copy);
             }
             Fault::Machine(_, MachineFault::SlowDisk(delay)) if is_routed => times.push(delay),
+            Fault::Disk { fault: DiskFault::OldCopy(age), .. } => times.push(age),
             _ => {}
         }
         for time in times {

@@ -6,7 +6,7 @@ use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
 
-use crate::draw::{self, periodic};
+use crate::draw::{self, Intent, periodic};
 use crate::pace::{self, Failovers};
 use crate::repertoire::Repertoire;
 use crate::survey::Survey;
@@ -31,28 +31,37 @@ impl<'a> Planner<'a> {
     /// The plan of a seed. The first call may survey the system.
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
+        self.plan_with_intents(seed).0
+    }
+
+    /// The same, with what its faults were drawn for.
+    pub(crate) fn plan_with_intents(&self, seed: u64) -> (Plan, Vec<Intent>) {
         // Without system calls, a survey shows only times. The faults of a command need those. For
         // others they are worth a run only in a soak, which has asked for them.
         let needs_survey = self.backend.capabilities().contains(&Capability::SystemCalls)
             || self.file.scenario.command().is_some();
         let survey = if needs_survey { self.survey() } else { self.survey.get() };
 
-        self.draw(survey.unwrap_or(&Survey::assumed()), seed)
+        self.draw_with_intents(survey.unwrap_or(&Survey::assumed()), seed)
     }
 
     /// The plan of a seed, given what is known about the system. This runs nothing.
     #[must_use]
     pub fn draw(&self, survey: &Survey, seed: u64) -> Plan {
+        self.draw_with_intents(survey, seed).0
+    }
+
+    fn draw_with_intents(&self, survey: &Survey, seed: u64) -> (Plan, Vec<Intent>) {
         let settled = self.file.scenario.clone();
-        let scenario = match &self.file.draws {
-            Draws::Nothing => settled,
-            Draws::Periodic(nemesis) => periodic::draw(nemesis, settled, seed),
+        let (scenario, intents) = match &self.file.draws {
+            Draws::Nothing => (settled, Vec::new()),
+            Draws::Periodic(nemesis) => (periodic::draw(nemesis, settled, seed), Vec::new()),
             Draws::Random(limits) => match settled.sut.hooks.generator() {
-                Some(own_generator) => own_generator(settled, limits, seed),
+                Some(own_generator) => (own_generator(settled, limits, seed), Vec::new()),
                 None => draw::random(settled, &self.repertoire, survey, seed),
             },
         };
-        Plan::new(pace::adapted(self.file, scenario, self.pace()), seed)
+        (Plan::new(pace::adapted(self.file, scenario, self.pace()), seed), intents)
     }
 
     /// The time that each failover takes. The first call may measure them.

@@ -15,7 +15,7 @@ use crate::victims;
 #[derive(Clone)]
 pub(crate) struct Repertoire {
     pub(crate) limits: Random,
-    capabilities: Vec<Capability>,
+    pub(crate) capabilities: Vec<Capability>,
 }
 
 impl Repertoire {
@@ -42,7 +42,9 @@ impl Repertoire {
     pub(crate) fn disk_faults_at(&self, scenario: &Scenario, target: Target) -> Vec<DiskFault> {
         let mut faults = DiskFault::drawable();
         faults.retain(|&fault| {
+            // The faults of a command are independent, and two losses of data would be too many.
             self.may_draw(scenario, &fault.full_name(), target)
+                && !(fault.destroys_data() && scenario.command().is_some())
                 && fault.unmet_need(&self.capabilities).is_none()
         });
         faults
@@ -62,9 +64,11 @@ impl Repertoire {
             }
             FaultKind::Disk => !self.disk_faults_at(scenario, target).is_empty(),
             FaultKind::Partition | FaultKind::Network if is_alone => false,
-            // A store meets both in its partitions, so it gets them only by name.
+            // A command ends at its first error, so that of a store gets them only by name.
             FaultKind::Reset | FaultKind::Hold
-                if !victims::is_application(scenario) && !is_named(kind) =>
+                if scenario.command().is_some()
+                    && !victims::is_application(scenario)
+                    && !is_named(kind) =>
             {
                 false
             }

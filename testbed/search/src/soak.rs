@@ -7,9 +7,10 @@
 //! | file | content |
 //! |---|---|
 //! | `trials.rs`, `crash_points.rs` | which run comes next |
+//! | `ruts.rs` | which seeds are skipped, since they would only fail as others have |
 //! | `findings.rs` | which runs have failed alike, and their files |
 //! | `stricter.rs` | what fails only under a stricter disk model |
-//! | `tally.rs` | what has been tested |
+//! | `tally.rs`, `coverage.rs` | what has been tested |
 //! | `summary.rs` | the same in words |
 //! | `report.rs`, `page.rs` | the report of a soak, and its page |
 //! | `dir.rs`, `merge.rs` | the directory of a soak; those of several machines |
@@ -23,6 +24,7 @@ mod findings;
 mod merge;
 mod page;
 mod report;
+mod ruts;
 mod stricter;
 mod summary;
 mod tally;
@@ -34,7 +36,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use testbed::error::Error;
-use testbed::judge::Outcome;
+use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
@@ -42,6 +44,7 @@ use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::ScenarioFile;
 
+use self::crash_points::CrashPoint;
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
 use self::findings::Triage;
@@ -52,6 +55,7 @@ pub use self::tally::{FailureGroup, StricterFailure, Tally};
 use self::trials::Trials;
 pub use super::finding::Finding;
 use crate::aborted;
+use crate::draw::Intent;
 use crate::pool;
 
 /// Time between two saves of the tally.
@@ -73,6 +77,8 @@ pub struct Config {
     pub runs_max: Option<u64>,
     /// Number of runs at the same time.
     pub jobs: usize,
+    /// Maximum number of runs that shrink one failure. The default depends on their cost.
+    pub shrink_runs: Option<u64>,
     /// Selection of the runs to keep.
     pub keep: Keep,
     /// The failure of each scenario that belongs to a finding, by the scenario's source.
@@ -100,12 +106,23 @@ impl Config {
 }
 
 /// One run of a soak.
+#[derive(Clone)]
 struct Trial {
     /// Its number in this slice, from 0.
     number: u64,
     plan: Plan,
-    /// The number of its crash point, if it has one. All of these share a seed.
-    crash_point: Option<u64>,
+    /// If that has a stricter disk model than the chosen one: the plan that decides.
+    under_own_model: Option<Plan>,
+    /// What its faults were drawn for.
+    intents: Vec<Intent>,
+    /// Its crash point, if it has one. All of these share a seed.
+    crash_point: Option<CrashPoint>,
+}
+
+impl Trial {
+    fn new(number: u64, plan: Plan) -> Self {
+        Self { number, plan, under_own_model: None, intents: Vec::new(), crash_point: None }
+    }
 }
 
 /// The user's side of a soak. By default, only its number of runs ends it.
@@ -239,12 +256,38 @@ struct Soak<'a> {
 }
 
 impl Soak<'_> {
-    fn run(&self, trial: &Trial) -> Result<(), Error> {
-        let (report, result) = run_plan(self.backend, &trial.plan);
-        if report.failures.contains(&Failure::Interrupted) {
-            return Err(Error::Interrupted);
-        }
+    fn triage<'a>(&'a self, trial: &'a Trial) -> Triage<'a> {
+        let Self { backend, config, control, ref tally, .. } = *self;
+        Triage { backend, config, control, tally, trial }
+    }
 
+    /// Runs a trial, and again under the chosen disk model if it does not pass a stricter one.
+    fn run(&self, trial: &Trial) -> Result<(), Error> {
+        let (report, result) = run_to_end(self.backend, &trial.plan)?;
+        let outcome = Judge::of(&trial.plan.scenario).run(&report).outcome;
+
+        let mut tally = self.tally.lock();
+        tally.stricter_runs += u64::from(trial.under_own_model.is_some());
+        if trial.crash_point.is_none() {
+            let has_failed = matches!(outcome, Outcome::Fail | Outcome::KnownFailure);
+            tally.ruts.add(ruts::features(trial), has_failed);
+        }
+        drop(tally);
+
+        let Some(plan) = trial.under_own_model.clone().filter(|_| outcome != Outcome::Pass) else {
+            return self.record(trial, report, result);
+        };
+        let (own_report, result) = run_to_end(self.backend, &plan)?;
+        if outcome == Outcome::Fail
+            && Judge::of(&plan.scenario).run(&own_report).outcome != Outcome::Fail
+        {
+            self.triage(trial).note_stricter(&report, plan.scenario.disk_model())?;
+        }
+        self.record(&Trial { plan, ..trial.clone() }, own_report, result)
+    }
+
+    /// Keeps what a trial has shown, and adds it to the tally.
+    fn record(&self, trial: &Trial, report: SeedReport, result: RunResult) -> Result<(), Error> {
         // A set-up that does not work ends the soak only in the first run, and later just
         // one trial. With crash points, the first run was the one that listed them.
         let has_points = self.tally.lock().crash_points > 0;
@@ -253,10 +296,10 @@ impl Soak<'_> {
         }
 
         let Self { backend, config, control, tally, .. } = self;
-        let triage = Triage { backend: *backend, config, control: *control, tally, trial };
+        let triage = self.triage(trial);
         let judge = config.judge(&trial.plan.scenario, &report);
         match judge.run(&report).outcome {
-            Outcome::Pass | Outcome::KnownFailure => triage.try_stricter_models(&result)?,
+            Outcome::Pass | Outcome::KnownFailure => {}
             Outcome::Inconclusive | Outcome::Error => triage.note_inconclusive(&report, &result)?,
             Outcome::Fail => triage.keep(&report, &result)?,
         }
@@ -266,7 +309,9 @@ impl Soak<'_> {
         tally.add(trial, &result);
         tally.add_verdicts(trial, judge, &report);
         if !backend.is_real_time() && !trial.plan.scenario.profile().is_built_in {
-            tally.disk_models.insert(trial.plan.scenario.disk_model());
+            tally.disk_models.insert(
+                trial.under_own_model.as_ref().unwrap_or(&trial.plan).scenario.disk_model(),
+            );
         }
         control.progress(&tally);
 
@@ -286,6 +331,15 @@ impl Soak<'_> {
         }
         Ok(())
     }
+}
+
+/// Runs a plan. Fails if it is interrupted.
+fn run_to_end(backend: &dyn Backend, plan: &Plan) -> Result<(SeedReport, RunResult), Error> {
+    let (report, result) = run_plan(backend, plan);
+    if report.failures.contains(&Failure::Interrupted) {
+        return Err(Error::Interrupted);
+    }
+    Ok((report, result))
 }
 
 /// Fails if a first run shows that the system is not set up right.
@@ -315,6 +369,7 @@ mod tests {
             slice: (0, 1),
             runs_max: None,
             jobs: 1,
+            shrink_runs: None,
             keep: Keep::Unexpected,
             recorded: BTreeMap::new(),
             out: out.path().to_owned(),

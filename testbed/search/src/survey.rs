@@ -1,16 +1,19 @@
 //! The first run of a system, which shows `random` where to aim.
 //!
 //! ```text
-//!  calm │ a node is cut off │ healed │ … │ all are killed │ calm │ a service is killed │ …
-//!       └─► time until the nodes do something new, and until a write succeeds again
+//!  calm │ idle │ a node is cut off, and misses a surge │ it catches up │ all crash │ each action
+//!              └─► time until the nodes do something new, and until a write succeeds again
 //! ```
 //!
 //! Its scenario and its seed are fixed, so a seed of `random` draws the same faults for the same
 //! programs. The logs of stdio nodes are ignored, so that a debug print changes nothing. Those of
 //! servers are needed, since nothing else tells the steps of a binary protocol apart.
 
+mod activities;
 mod command;
+mod quorum;
 mod steps;
+mod tour;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -23,22 +26,25 @@ use testbed::cluster::calls::CallRecord;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
-use testbed::spec::scenario::{
-    Call, CallKind, End, Fault, Pick, Scenario, ScheduledFault, Start, Target, Transport,
-};
+use testbed::spec::scenario::{Call, CallKind, End, FaultKind, Scenario, Start, Target, Transport};
+use testbed::workload::Function;
+use testbed::workload::load::FACTOR_MAX;
+use testbed::workload::settings::{Mix, Setting, WorkloadSettings};
 
+pub use self::activities::{Activity, Landmark};
 pub use self::command::Baseline;
 pub use self::steps::Step;
+use self::tour::Tour;
 use crate::observer::Observer;
-use crate::pace::{self, DEADLINE, Failovers, VICTIMS_MAX};
+use crate::pace::{self, Failovers};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
 /// The time before, between and after the faults.
 const CALM: Duration = Duration::from_secs(3);
 
-/// The time for which each victim fails.
-const OUTAGE: Duration = Duration::from_secs(5);
+/// The operations per second of all clients together, when they are to fill a log.
+pub(crate) const SURGE_RATE: f64 = 300.0;
 
 /// A reaction that comes sooner follows from a closed connection, not from a timeout.
 const TIMEOUT_MIN: Duration = Duration::from_millis(50);
@@ -58,8 +64,22 @@ pub struct Survey {
     pub timeouts: Vec<Duration>,
     /// The kinds of calls at which faults can have their points, sorted.
     pub calls: Vec<CallKind>,
-    /// Those that only a fault has brought about.
-    pub of_failover: Vec<CallKind>,
+    /// Those that it makes while it serves.
+    pub usual_calls: Vec<CallKind>,
+    /// The others, by what has brought them about.
+    pub activities: Vec<(Activity, Vec<Landmark>)>,
+    /// Number of operations from one compaction to the next, if it has had one.
+    pub compacts_after: Option<u32>,
+    /// The operations per second that have succeeded in a surge.
+    pub throughput: Option<f64>,
+    /// The calls per second of all hosts without any requests.
+    pub idle_calls: Option<u64>,
+    /// Whether a majority goes on without the other nodes, even if it has just been away.
+    pub any_majority_serves: bool,
+    /// Whether stdio nodes have shown that they know deletes.
+    pub has_deletes: bool,
+    /// The factor by which its runs are stretched.
+    pub pace: u32,
     /// The messages that only one node sends while all is calm.
     pub of_one_node: Vec<CallKind>,
     /// The last message before each of some acknowledged writes.
@@ -94,6 +114,17 @@ impl Survey {
         of_service.map_or(self, |(_, survey)| survey)
     }
 
+    /// The calls of an activity, sorted.
+    pub(crate) fn landmarks(&self, wanted: Activity) -> &[Landmark] {
+        let found = self.activities.iter().find(|(activity, _)| *activity == wanted);
+        found.map_or(&[], |(_, landmarks)| landmarks)
+    }
+
+    /// Whether an activity has the kind of a step, too.
+    pub(crate) fn has_step(&self, activity: Activity, step: &Landmark) -> bool {
+        self.landmarks(activity).iter().any(|known| known.kind == step.kind)
+    }
+
     /// Watches a first run of a system whose failovers take these times.
     pub(crate) fn take(
         backend: &dyn Backend,
@@ -106,15 +137,24 @@ impl Survey {
         }
 
         let pace = pace::factor(scenario, failovers);
-        let first = first_scenario(scenario, repertoire);
-        let plan = Plan::new(pace::stretched(first.clone(), pace), 0);
+        let tour =
+            Tour::new(scenario, repertoire, failovers.get(&Target::ALL).map(|time| *time / pace));
+        let plan = Plan::new(pace::stretched(tour.scenario.clone(), pace), 0);
         let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
             let result = at_usual_pace(observer.run(&plan), pace);
-            let of_service = |service| (service, observe(&first, &result, service));
-            Self {
+            let of_service = |service| (service, observe(&tour, &result, service));
+            let survey = Self {
                 steps: steps::find(scenario, &result.wire, &(STEPS.start..STEPS.end * pace)),
                 of_services: victims::services(scenario).map(of_service).collect(),
-                ..observe(&first, &result, Target::ALL)
+                has_deletes: tries_deletes(observer, scenario, pace),
+                pace,
+                ..observe(&tour, &result, Target::ALL)
+            };
+            Self {
+                any_majority_serves: quorum::any_majority_serves(
+                    observer, scenario, repertoire, &survey,
+                ),
+                ..survey
             }
         });
 
@@ -147,56 +187,46 @@ fn at_usual_pace(mut result: RunResult, pace: u32) -> RunResult {
     result
 }
 
-/// The scenario of the survey: each victim fails in turn, then all nodes crash, then each service.
-fn first_scenario(scenario: &Scenario, repertoire: &Repertoire) -> Scenario {
-    let victims = if scenario.cluster.nodes == 1 {
-        Vec::new()
-    } else if scenario.variant().always_shows_leader() {
-        vec![Target::shard(0, Pick::Leader)]
-    } else if victims::is_application(scenario) {
-        Vec::new() // Its nodes have no failovers to watch.
-    } else {
-        scenario.topology().nodes().take(VICTIMS_MAX).map(|id| Target::Node(id as u16)).collect()
-    };
+/// The factor of a `load` with which all clients together have this many operations per second.
+pub(crate) fn load_factor(workload: &WorkloadSettings, rate: f64) -> f64 {
+    let factor = rate / (f64::from(workload.clients) * workload.ops_per_second);
+    ((factor * 100.0).ceil() / 100.0).min(FACTOR_MAX)
+}
 
-    let mut first = Scenario { id: "survey".to_owned(), ..scenario.clone() };
-    // A node that is alone gets time for its rare steps, such as a snapshot.
-    let mut at = if victims.is_empty() { 10 * CALM } else { CALM };
-    if victims::is_application(scenario) {
-        at = STEPS.end;
-        // Some steps, such as filling a cache, need a key that has been written.
-        first.workload.keys = first.workload.keys.min(3);
+/// Whether stdio nodes answer deletes. No file says so, and one that does not know them may crash,
+/// so this takes a run of its own.
+fn tries_deletes(observer: &mut Observer<'_>, scenario: &Scenario, pace: u32) -> bool {
+    let has_mix =
+        scenario.workload.kind.obeys(Setting::Operations, &scenario.client_capabilities());
+    if !has_mix || scenario.profile().has_system_file {
+        return false;
     }
 
-    // Only faults that `random` may draw are allowed, so each step has alternatives.
-    let mut add = |target, choices: &[Fault], lasts| {
-        let kinds = repertoire.kinds_at(scenario, target);
-        if let Some(fault) = choices.iter().find(|fault| kinds.contains(&fault.kind())) {
-            first.faults.push(ScheduledFault::within(fault.clone(), at, at + lasts));
-            at += lasts + CALM;
+    let mut trial = Scenario { id: "survey".to_owned(), ..scenario.clone() };
+    trial.workload.duration = CALM;
+    trial.workload.keys = 2;
+    trial.workload.recovery_timeout = Some(CALM);
+    trial.workload.mix = Mix { get: 1, set: 1, delete: 1, ..Mix::default() };
+
+    // A node may acknowledge any request without knowing it.
+    let history = observer.run(&Plan::new(pace::stretched(trial, pace), 0)).history;
+    let mut written = BTreeSet::new();
+    let mut deleted = BTreeSet::new();
+    for event in history.iter().filter(|event| event.kind == EventKind::Ok) {
+        if &*event.f == Function::WRITE.name() {
+            written.insert(&event.key);
+        } else if &*event.f == Function::DELETE.name() {
+            deleted.extend(written.get(&event.key).copied());
+        } else if event.value.is_null() && deleted.contains(&event.key) {
+            return true;
         }
-    };
-
-    for victim in victims {
-        let cut = Fault::Isolate { group: victim.into(), from: None };
-        add(victim, &[cut, Fault::Pause(victim.into()), Fault::Kill(victim.into())], OUTAGE);
     }
-
-    let crashes = [Fault::Kill, Fault::PowerLoss, Fault::Restart];
-    // Restarts would double the cost for an application, whose steps show without them.
-    for target in victims::all(scenario).filter(|_| !victims::is_application(scenario)) {
-        add(target, &crashes.map(|crash| crash(target.into())), TIMEOUT_MIN);
-    }
-
-    first.workload.duration = at;
-    first.workload.deadline = DEADLINE;
-    // Nobody asks for its verdict, so it need not be patient.
-    first.workload.recovery_timeout = Some(first.workload.usual_recovery().min(10 * CALM));
-    first
+    false
 }
 
 /// Extracts the timeouts and the kinds of calls from the first run, for all nodes or for a service.
-fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
+fn observe(tour: &Tour, result: &RunResult, target: Target) -> Survey {
+    let scenario = &tour.scenario;
     let is_write =
         |event: &&Event| event.kind == EventKind::Ok && !scenario.workload.kind.is_read(&event.f);
     let writes: Vec<Duration> = result
@@ -221,38 +251,48 @@ fn observe(scenario: &Scenario, result: &RunResult, target: Target) -> Survey {
         steady.entry(&made.kind).or_default().insert(made.host);
     }
 
-    // Requests and their answers are random, so the short calm may have lacked some.
-    let is_new = |made: &&CallRecord| {
-        !steady.contains_key(&*made.kind) && !is_of_workload(scenario, &made.kind)
+    // Requests and their answers are random, so the short calm may have lacked some. It may also
+    // have had a compaction.
+    let mut unusual = calls.clone();
+    unusual.retain(|made| {
+        matches!(made.kind.call, Call::Rename | Call::Unlink)
+            || (!steady.contains_key(&*made.kind) && !is_of_workload(scenario, &made.kind))
+    });
+    let mut news = unusual.clone();
+    news.retain(|made| {
+        tour.stops
+            .iter()
+            .any(|stop| stop.activity == Activity::Failover && stop.time.contains(&made.time))
+    });
+
+    let in_surge = |event: &&Event| {
+        event.kind == EventKind::Ok && tour.surge.contains(&Duration::from_nanos(event.time))
     };
-    let is_of_service = |crash: &&ScheduledFault| {
-        victims::services(scenario).any(|service| crash.fault.targets() == [service.into()])
-    };
-    let of_service = scenario.faults.iter().find(is_of_service);
-    let end_of_nodes = of_service.map_or(scenario.workload.duration, ScheduledFault::due);
-    let failovers = CALM..end_of_nodes.saturating_sub(CALM + TIMEOUT_MIN);
-    let news: Vec<&CallRecord> = calls
-        .iter()
-        .copied()
-        .filter(is_new)
-        .filter(|made| failovers.contains(&made.time))
-        .collect();
+    let surge_operations = result.history.iter().filter(in_surge).count() as u32;
+    let surge_seconds = (tour.surge.end - tour.surge.start).as_secs_f64();
+    let idle_calls = result.calls.made.iter().filter(|made| tour.idle.contains(&made.time)).count();
 
     let of_one_node = steady.iter().filter(|(kind, nodes)| {
         kind.call == Call::Send && nodes.len() == 1 && !is_of_workload(scenario, kind)
     });
 
-    Survey {
+    let mut survey = Survey {
         warm_up: writes.first().map_or(CALM, |first| CALM.min(*first)),
         timeouts: timeouts(scenario, &writes, &news),
         calls: kinds(&calls),
-        of_failover: weighted_kinds(&news),
+        usual_calls: steady.keys().copied().cloned().collect(),
+        activities: activities::find(&tour.stops, &unusual, &result.events),
+        throughput: (surge_operations > 0).then(|| f64::from(surge_operations) / surge_seconds),
+        idle_calls: Some(idle_calls as u64),
         of_one_node: of_one_node.map(|(kind, _)| CallKind::clone(kind)).collect(),
         acknowledgements: acknowledgements(&calls, &writes),
         knows_leaders: scenario.variant().always_shows_leader()
             || result.events.iter().any(|event| event.kind.has_name("leader")),
         ..Survey::default()
-    }
+    };
+    survey.compacts_after =
+        activities::compaction_period(survey.landmarks(Activity::Compaction), surge_operations);
+    survey
 }
 
 /// The kind of the last send before each of the times at which a write was acknowledged.
@@ -263,15 +303,6 @@ fn acknowledgements(calls: &[&CallRecord], writes: &[Duration]) -> Vec<CallKind>
         |time: &Duration| sends[..sends.partition_point(|made| made.time <= *time)].last();
 
     writes.iter().filter_map(last_send).map(|made| CallKind::clone(&made.kind)).collect()
-}
-
-/// The kinds of the calls of a failover. Of all its steps, a change of the role has most
-/// consequences, so it is listed three times.
-fn weighted_kinds(calls: &[&CallRecord]) -> Vec<CallKind> {
-    let all = kinds(calls);
-    let of_leaders: Vec<_> =
-        all.iter().filter(|kind| kind.pattern.contains("leader")).cloned().collect();
-    [all, of_leaders.clone(), of_leaders].concat()
 }
 
 /// The distinct kinds of some calls.
@@ -292,7 +323,9 @@ fn is_of_workload(scenario: &Scenario, kind: &CallKind) -> bool {
 fn timeouts(scenario: &Scenario, writes: &[Duration], news: &[&CallRecord]) -> Vec<Duration> {
     // Among so many operations, a gap this long is no accident.
     let workload = &scenario.workload;
-    let gap_min = workload.duration.mul_f64(10.0 / workload.operations()).max(TIMEOUT_MIN);
+    let gap_min =
+        Duration::from_secs_f64(10.0 / (f64::from(workload.clients) * workload.ops_per_second))
+            .max(TIMEOUT_MIN);
 
     let mut reactions = Vec::new();
     let mut gaps = Vec::new();
@@ -300,6 +333,9 @@ fn timeouts(scenario: &Scenario, writes: &[Duration], news: &[&CallRecord]) -> V
         let (&Start::At(begin), End::Until(end)) = (&scheduled.start, scheduled.end) else {
             continue;
         };
+        if matches!(scheduled.fault.kind(), FaultKind::Action(_)) {
+            continue;
+        }
 
         let mut sends = news.iter().filter(|made| made.kind.call == Call::Send);
         let first = sends.find(|made| (begin + TIMEOUT_MIN..end).contains(&made.time));

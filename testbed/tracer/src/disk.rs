@@ -149,6 +149,11 @@ impl Disk {
         self.cache().lose_power(now)
     }
 
+    /// Makes all changes so far durable, as Linux does within a minute. A hermetic disk never does.
+    pub fn write_back(&self) {
+        self.cache().expire_all();
+    }
+
     /// Writes everything back and empties the cache, as an orderly reboot does. Only the data of
     /// failed syncs is lost. The programs of the machine must be dead.
     ///

@@ -7,7 +7,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-from measure import HERE, PROGRAMS, plant, wait
+from planted import HERE, PROGRAMS, plant, wait
 
 SEEDS_MAX = 100
 STEPS = tomllib.loads((HERE / "steps.toml").read_text())

@@ -10,7 +10,7 @@ import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from measure import HERE, PROGRAMS, plant, soak, wait
+from planted import HERE, PROGRAMS, plant, wait
 
 CHANGES = tomllib.loads((HERE / "harmless.toml").read_text())["change"]
 CPU_SECONDS_MAX = 60
@@ -27,7 +27,8 @@ def splitbrain(flags, directory, *arguments):
 def find(flags, bug, directory):
     """Returns whether there is a failing `scenario.toml`. One from an earlier call is kept."""
     if not (directory / "scenario.toml").exists():
-        soak(flags, PROGRAMS[bug["program"]], directory, flags.seed)
+        soak = ["soak", f"--start={flags.seed}", f"--for={flags.limit}s", "--jobs=1", "--fail-fast"]
+        splitbrain(flags, directory, *soak, "--shrink=0", *PROGRAMS[bug["program"]])
         for path in directory.glob("runs/soak/found/*/scenario.toml"):
             shutil.copy(path, directory)
     return (directory / "scenario.toml").exists()
@@ -68,7 +69,7 @@ def main():
     parser.add_argument("bugs", nargs="*", help="only these bugs, or those of these programs")
     parser.add_argument("--splitbrain", default="splitbrain", help="the program, by absolute path")
     parser.add_argument("--out", type=Path, default="runs/lasting", help="where the findings go")
-    parser.add_argument("--limit", type=int, default=200, help="CPU-seconds to find one bug")
+    parser.add_argument("--limit", type=int, default=200, help="seconds to find one bug")
     parser.add_argument("--seed", type=int, default=1_000_000)
     parser.add_argument("--jobs", type=int, default=os.cpu_count())
     flags = parser.parse_args()

@@ -33,8 +33,8 @@ use super::{Host, names, parse_flags, print, program, runs_dir, seeds};
 /// Flags of `soak`.
 #[derive(Debug, Args)]
 pub(super) struct SoakFlags {
-    /// Built-in scenario names or scenario files [default: `random`, and the crash points of a
-    /// short run; in the simulator, the whole suite]
+    /// Built-in scenario names or scenario files [default: `random`, and the crash points;
+    /// in the simulator, the whole suite]
     #[arg(value_name = "NAME|FILE")]
     scenarios: Vec<String>,
     /// Stop after this time, such as 1h [default: run until Ctrl-C]
@@ -50,9 +50,9 @@ pub(super) struct SoakFlags {
     /// Stop after the first failure, once it is shrunk
     #[arg(long)]
     fail_fast: bool,
-    /// Keep each failure as it is
-    #[arg(long)]
-    no_shrink: bool,
+    /// Shrink each failure with up to N runs; 0 keeps it as it is [default: 150 to 2000]
+    #[arg(long, value_name = "N")]
+    shrink: Option<u64>,
     /// Draw only these faults, such as partition,pause [default: all that the system tolerates]
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -197,6 +197,7 @@ fn config(
         slice: (flags.slice.index, flags.slice.count),
         runs_max: flags.runs,
         jobs: pool::jobs(backend, flags.jobs),
+        shrink_runs: flags.shrink,
         keep: flags.keep,
         recorded,
         out: flags.out_dir(),

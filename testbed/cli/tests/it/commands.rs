@@ -212,7 +212,7 @@ fn race_with_a_timer_gets_a_seed() {
     site.write("test.py", &format!("{test}assert time() < end"));
 
     site.line("run no-faults --seed 1 -- python3 -S test.py").assert(0, &[]);
-    site.line("soak --start 1 --runs 60 --fail-fast --no-shrink -- python3 -S test.py")
+    site.line("soak --start 1 --runs 60 --fail-fast --shrink 0 -- python3 -S test.py")
         .fails(&["exit_code"], &[]);
 }
 
@@ -242,7 +242,7 @@ fn thread_is_overtaken_by_one_that_it_wakes() {
     site.write("x.c", program);
     site.privileged_shell("cc x.c").assert(0, &[]);
 
-    let soak = "soak --start 1 --fail-fast --no-shrink";
+    let soak = "soak --start 1 --fail-fast --shrink 0";
     site.line(&format!("{soak} --runs 100 -- ./a.out 1")).fails(&["exit_code"], &[]);
     site.line(&format!("{soak} --runs 20 --out fixed -- ./a.out 500")).assert(0, &[]);
 }

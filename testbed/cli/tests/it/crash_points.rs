@@ -54,15 +54,15 @@ fn correct_store_passes_every_point_under_the_strictest_model() {
     ended.assert(0, &[]);
 
     let (fired, listed) = ended.after("crash points").trim().split_once(" of ").unwrap();
-    assert_eq!(fired, listed);
+    assert!(listed.starts_with(&format!("{fired},")), "{ended:?}");
 }
 
 #[test]
 #[ignore = "long, needs virtual time"]
 fn failure_under_a_stricter_model_counts_only_with_the_flag() {
     let fault = "[[fault]]\npoint = { before = 'sync', nth = 2 }\npower_loss = 'all'";
-    let soak = "soak x.toml --start 1 --runs 3 --jobs 1";
-    with_flaw(&site(fault), soak, "none").assert(0, &["stricter models", "3 runs"]);
+    let soak = "soak x.toml --start 1 --runs 30 --jobs 1";
+    with_flaw(&site(fault), soak, "none").assert(0, &["and strict in", "30 runs"]);
 
     for (flaw, model) in [("trusts-size", "writeback"), ("no-directory-sync", "strict")] {
         let site = site(fault);
@@ -131,7 +131,7 @@ fn failure_that_needs_no_stricter_model_counts() {
     );
     site.script("journal.py", include_str!("../nodes/journal.py"));
 
-    let ended = site.line("soak x.toml --runs 1 --start 1 -w set --bin ./journal.py -- no-sync");
+    let ended = site.line("soak x.toml --runs 60 --fail-fast --shrink 0 --start 1 -w set --bin ./journal.py -- no-sync");
     ended.fails(&["no_lost_write"], &[]);
     site.line(ended.after("replay: ")).fails(&["no_lost_write"], &[]);
 }

@@ -88,7 +88,7 @@ fn impossible_setting_is_blamed_on_the_flag() {
 
 #[test]
 fn few_seeds_lose_a_leader_and_draw_an_action() {
-    for few in drawn(WITH_ACTIONS, 100).windows(7) {
+    for few in drawn(WITH_ACTIONS, 100).windows(14) {
         let mut losses = faults(few).filter(|scheduled| scheduled.is_loss());
         assert!(losses.any(|loss| loss.fault.targets()[0].to_string().starts_with("leader")));
         assert!(few.iter().any(|scenario| scenario.actions().next().is_some()));
@@ -171,8 +171,9 @@ fn raft_survives_one_loss_and_is_not_blamed_for_two() {
 fn summary_names_what_was_not_tested() {
     let flags = "--start 1 --runs 1 --faults pause --set can_lose=0";
     let ended = site().line(&format!("soak {flags} {PRIMARY}"));
-    assert!(ended.after("never drawn").contains("power_loss"), "{ended:?}");
-    assert!(ended.after("nodes lost").contains("in 0 runs"), "{ended:?}");
+    for gap in ["not tested", "needs power_loss", "set can_lose", "soak longer"] {
+        assert!(ended.text.contains(gap), "{gap}: {ended:?}");
+    }
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program)
     let soak = |text: &str, runs: u32| {
         site.script("program", text);
         site.shell("rm -rf runs").assert(0, &[]);
-        site.line(&format!("soak random {flags} --start 1 --runs {runs} --fail-fast --no-shrink"))
+        site.line(&format!("soak random {flags} --start 1 --runs {runs} --fail-fast --shrink 0"))
     };
 
     for factor in ["1", "10", "30"] {

@@ -163,6 +163,43 @@ fn correct_programs_pass_and_the_summary_says_what_was_tested() {
     assert!((0.6..1.1).contains(&timeout), "{ended:?}");
 }
 
+#[test]
+#[ignore = "nightly, needs Go and Node.js and Java"]
+fn finds_most_of_a_sample_of_the_benchmark() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../search/benchmark/measure.py");
+    let bugs =
+        "pre-vote restore-keeps transfer-never installed-snapshot commits-unmatched appends-after";
+    let bugs = bugs.replace(' ', " known/raft/");
+
+    // Tests have a slower build than the benchmark.
+    let command = format!("'{script}' known/raft/{bugs} --starts 1 --limit 240 --at-least 5");
+    Site::new().shell(&command).assert(0, &[]);
+}
+
+/// Regression: a file that the first start had not synced ended nearly every run.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn only_new_disks_lose_the_files_of_the_first_start() {
+    let site = journal();
+    let id = "os.path.exists('id') or open('id', 'w').write('1')\nint(open('id').read())\n";
+    edit(&site, "journal.py", "elements = recover()\n", &format!("{id}elements = recover()\n"));
+    edit(&site, "x.toml", "min_ok = 0", "min_ok = 0\n[[fault]]\nat = '990ms'\npower_loss = 'all'");
+
+    let run = "run x.toml --seed 1 --bin ./journal.py -- none";
+    site.line(run).fails(&["node_stopped"], &[]);
+    edit(&site, "x.toml", "name = 'x'", "name = 'x'\nold_disks = true");
+    site.line(run).assert(0, &[]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn seeds_that_would_only_fail_again_are_skipped() {
+    let soak = "soak random --start 1 --runs 25 --jobs 1 --shrink 0 --faults power_loss,pause,kill";
+    let ended =
+        journal().line(&format!("{soak} -w set --set nodes=1 --bin ./journal.py -- no-sync"));
+    assert!(ended.after("skipped").contains("power_loss"), "{ended:?}");
+}
+
 fn journal() -> Site {
     let site = Site::new();
     site.script("journal.py", include_str!("../nodes/journal.py"));
@@ -178,7 +215,7 @@ fn every_crash_point_is_reached() {
     let site = journal();
     let ended = site.line("soak x.toml --crash-points --start 1 --bin ./journal.py -- none");
     let (tried, all) = ended.after("crash points").trim().split_once(" of ").unwrap();
-    assert_eq!(tried, all);
+    assert!(all.starts_with(&format!("{tried},")), "{ended:?}");
     ended.assert(0, &[]);
 
     finds(&site, "x.toml --crash-points --bin ./journal.py -- no-sync", &["loses power"]);

@@ -59,7 +59,7 @@ impl Case {
                 // Only the first finding is used.
                 let is_spare = finding.exists() || self.shrinks == Some(false);
                 let flags = if is_spare && command.starts_with("soak") {
-                    "--json --no-shrink"
+                    "--json --shrink 0"
                 } else {
                     "--json"
                 };

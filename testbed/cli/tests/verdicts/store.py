@@ -40,6 +40,7 @@ def add(element):
 
 
 def serve_stdin():
+    recovered = set(elements)
     for line in sys.stdin:
         message = json.loads(line)
         body = message["body"]
@@ -47,7 +48,10 @@ def serve_stdin():
         if body["type"] == "add":
             add(body["element"])
         elif body["type"] == "read":
-            reply["value"] = sorted(elements)
+            is_stuck = recovered and recovered == elements
+            if FLAW == "silent-until-write" and is_stuck:
+                continue
+            reply["value"] = [] if FLAW == "empty-until-write" and is_stuck else sorted(elements)
         print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}))
         sys.stdout.flush()
 

@@ -4,6 +4,7 @@
 //! After an indeterminate outcome it continues as a new process, since the old operation may still
 //! take effect at any time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub struct Session {
     client: Box<dyn Client>,
     operations: Operations,
     pub(crate) generator: Box<dyn Generator>,
+    /// The keys whose final reads need not be repeated.
+    pub(crate) verified_keys: BTreeSet<String>,
     rng: StdRng,
     /// Whether `rng` is that of a fork.
     has_forked: bool,
@@ -55,6 +58,7 @@ impl Session {
             operations: operations.clone(),
             generator: operations.generator(record.shared.clone(), workload.is_reader(session)),
             rng: stream(plan.seed, "session", session),
+            verified_keys: BTreeSet::new(),
             has_forked: false,
             client_id: ClientId { session, process: session },
             plan,
@@ -143,14 +147,14 @@ impl Session {
                 think = self.time_until_beat();
             } else if is_steady {
                 // As in Jepsen, the rate counts from one request to the next.
-                due = (due + think).max(self.now().saturating_sub(CATCH_UP_MAX));
-                think = due.saturating_sub(self.now());
+                due = (due + think).max(self.client_time().saturating_sub(CATCH_UP_MAX));
+                think = due.saturating_sub(self.client_time());
             }
             let pause = self.generator.pause(&mut self.rng);
-            think += pause;
+            think = self.under_load(think) + pause;
             if !has_beat && let Some(rest) = self.think_until_fork(think, pause).await {
                 think = rest;
-                due = self.now() + rest;
+                due = self.plan.scenario.workload.load.client_time(self.now() + rest);
             }
 
             self.record.sleep_in_workload(think.min(end.saturating_sub(self.now()))).await;
@@ -169,6 +173,19 @@ impl Session {
             self.perform(&invocation).await;
             self.follow_up().await;
         }
+    }
+
+    /// The time on the clock that follows the `load`.
+    fn client_time(&self) -> Duration {
+        self.plan.scenario.workload.load.client_time(self.now())
+    }
+
+    /// How long a pause on that clock lasts.
+    fn under_load(&self, pause: Duration) -> Duration {
+        let workload = &self.plan.scenario.workload;
+        let now = self.now();
+        let end = workload.load.run_time(workload.load.client_time(now) + pause);
+        end.unwrap_or(workload.duration).saturating_sub(now)
     }
 
     /// Whether the time for the operations of the workload is over.
@@ -200,7 +217,8 @@ impl Session {
         self.follow_fork();
 
         // The rest of an evenly distributed time is distributed like the shorter of two.
-        Some(self.think_time().min(self.think_time()) + pause.saturating_sub(until_fork))
+        let rest = self.think_time().min(self.think_time());
+        Some(self.under_load(rest) + pause.saturating_sub(until_fork))
     }
 
     /// Performs the operation that belongs to the last one, if there is one.
@@ -221,7 +239,7 @@ impl Session {
     fn time_until_beat(&self) -> Duration {
         let workload = &self.plan.scenario.workload;
         let period = Duration::from_secs_f64(f64::from(workload.burst) / workload.ops_per_second);
-        let since_last_ns = self.now().as_nanos() % period.as_nanos();
+        let since_last_ns = self.client_time().as_nanos() % period.as_nanos();
         period - Duration::from_nanos(since_last_ns as u64)
     }
 

@@ -106,7 +106,7 @@ impl ResolvedTargets {
     /// The hosts that have the role of a target, or `None` if it is vacant.
     fn holders(&self, target: Target, roles: &Roles) -> Option<BTreeSet<Endpoint>> {
         let numbers = match target.in_full() {
-            Target::Of(PartId::Shard(shard), pick) if target.needs_leader() => {
+            Target::Of(PartId::Shard(shard), pick @ (Pick::Leader | Pick::Follower(_))) => {
                 [roles.shards.get(&shard)?.holder(pick)?].into()
             }
             _ => roles.named.get(&target)?.clone(),
@@ -200,7 +200,7 @@ fn picked(hosts: &[Endpoint], pick: Pick) -> Option<&[Endpoint]> {
             let host = hosts.iter().find(|host| host.number() - first + 1 == u64::from(number));
             host.map(std::slice::from_ref)
         }
-        Pick::Leader | Pick::Follower(_) | Pick::Role(_) => None,
+        Pick::Leader | Pick::Follower(_) | Pick::First(_) | Pick::Role(_) => None,
     }
 }
 

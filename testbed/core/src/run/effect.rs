@@ -96,6 +96,7 @@ pub(super) fn without_traffic(
         let fault = index + 1;
         if let Some(begin) = time_of(events, index, Phase::Begin)
             && let Some(end) = time_of(events, index, Phase::End)
+            && workload.load.factor_before(Duration::from_nanos(end)) > 0.0
             && !has_traffic(history, if hits_earlier { 0 } else { begin }, end)
         {
             let why = format!(

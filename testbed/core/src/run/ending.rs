@@ -1,6 +1,6 @@
 //! The end of every run, after the last fault has healed. It makes losses visible.
 //!
-//! 1. The system comes to rest.
+//! 1. The system comes to rest. If the clients have ended idle, it must serve all its data now.
 //! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams,
 //!    also those of the workload, must deliver such a write.
 //! 3. Each node that should serve is asked for all data (`ending/reads.rs`).
@@ -94,9 +94,11 @@ impl FinalPhase<'_> {
         if workload.kind.has_final_reads() {
             sessions = self.sessions().await;
             self.record.note(None, NodeEventKind::other("healed", []));
+            let mut needs_write = false;
             if workload.kind.is_eventual() {
                 sleep(workload.convergence).await;
             } else {
+                needs_write = self.needs_write(&mut sessions).await;
                 failures = self.probe(&mut sessions, &probes).await;
             }
 
@@ -130,6 +132,11 @@ impl FinalPhase<'_> {
             }
             if *self.shortfall.lock() == Some(Shortfall::Stuck) {
                 let what = "writes are acknowledged after the last fault, but do not show";
+                failures.push(Failure::Unfinished { what: what.to_owned() });
+            }
+            if needs_write && is_readable && self.shortfall.lock().is_none() {
+                let what = "some data could not be read within recovery_timeout after the last \
+                            fault, but only after a further write";
                 failures.push(Failure::Unfinished { what: what.to_owned() });
             }
         }

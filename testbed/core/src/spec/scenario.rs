@@ -155,6 +155,8 @@ pub struct Scenario {
     pub disk_model: Option<DiskModel>,
     /// What each power loss leaves. By default that is nothing, and a torn write draws a state.
     pub crash_state: Option<CrashState>,
+    /// Whether all that the first start has written is durable when the workload begins.
+    pub old_disks: bool,
     /// Cluster to start.
     pub cluster: Cluster,
     /// Operations of the clients.

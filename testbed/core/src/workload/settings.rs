@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::WorkloadKind;
+use super::load::Load;
 use super::operation::Function;
 use super::script::Step;
 
@@ -64,6 +65,8 @@ pub struct WorkloadSettings {
     pub min_duration: Option<Duration>,
     /// Maximum rate of each client.
     pub ops_per_second: f64,
+    /// The changes of that rate.
+    pub load: Load,
     /// Time for which a client waits for a reply.
     pub deadline: Duration,
     /// Time after which a command counts as hanging, unless that is left to the default.
@@ -103,6 +106,12 @@ impl WorkloadSettings {
         self.kind.is_eventual() && (is_overdue || self.convergence != CONVERGENCE * self.pace)
     }
 
+    /// Whether the clients are idle when the workload ends.
+    #[must_use]
+    pub fn ends_idle(&self) -> bool {
+        self.load.factor_before(self.duration) == 0.0
+    }
+
     /// Whether a session only reads.
     pub(crate) fn is_reader(&self, session: u64) -> bool {
         session < self.readers.min(self.clients - 1).into()
@@ -131,8 +140,9 @@ impl WorkloadSettings {
     /// The number of operations that the clients perform if every operation completes immediately.
     #[must_use]
     pub fn operations(&self) -> f64 {
+        let seconds = self.load.client_time(self.duration).as_secs_f64();
         match self.script.len() {
-            0 => f64::from(self.clients) * self.ops_per_second * self.duration.as_secs_f64(),
+            0 => f64::from(self.clients) * self.ops_per_second * seconds,
             steps => steps as f64,
         }
     }

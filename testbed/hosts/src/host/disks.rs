@@ -111,8 +111,11 @@ impl Disks {
     }
 
     /// Notes that the workload begins.
-    pub(crate) fn begin(&self, now: Duration) {
+    pub(crate) fn begin(&self, scenario: &Scenario, now: Duration) {
         self.report.lock().origin = now;
+        if scenario.old_disks {
+            self.hosts.values().for_each(|host| host.disk.write_back());
+        }
     }
 
     /// The files that a host has changed, and that its disk does not follow.

@@ -23,7 +23,6 @@ use testbed::units::nanoseconds;
 use testbed::workload::Client;
 use tokio::time::sleep;
 
-use super::groups::FIRST_ROLES;
 use super::hosts::RoutedHosts;
 use super::session::Session;
 use super::{Stdio, course};
@@ -144,17 +143,15 @@ impl Cluster for StdioCluster {
     }
 
     async fn roles(&self, wanted: &[Target]) -> Roles {
-        let mut router = self.hosts.router_now();
+        let router = self.hosts.router_now();
         let now = router.now;
         let leader = router.groups.leader(0);
         let any = stream(router.seed, "any", nanoseconds(now))
             .random_range(self.scenario.topology().nodes());
 
-        let groups = &mut router.groups;
-        let mut holder = |name: Name| {
-            if let Some(place) = FIRST_ROLES.iter().position(|role| name == *role) {
-                groups.first_role(place)
-            } else if name == LEADER_OR_ANY {
+        let groups = &router.groups;
+        let holder = |name: Name| {
+            if name == LEADER_OR_ANY {
                 leader.or(Some(any))
             } else {
                 // The only other role is `new_leader`.

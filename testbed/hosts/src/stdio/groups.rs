@@ -7,11 +7,6 @@ use std::time::Duration;
 
 use testbed::cluster::Shard;
 
-/// The roles that stay with their nodes for a whole run, so that a scenario can follow these
-/// through several elections: a leader, and then the other members of its group by their ids.
-pub(super) const FIRST_ROLES: [&str; 5] =
-    ["first_leader", "first_follower", "second_follower", "third_follower", "fourth_follower"];
-
 /// Groups of equal size, each of consecutive nodes. They are numbered from 0.
 pub(super) struct Groups {
     groups: Vec<Group>,
@@ -19,8 +14,6 @@ pub(super) struct Groups {
     claims: BTreeMap<u64, Option<u64>>,
     /// The time at which a node has last begun to lead.
     elected_at: Duration,
-    /// The node that led when a fault first asked for one of [`FIRST_ROLES`].
-    first_leader: Option<u64>,
     /// The retired nodes, each with the node that has taken over its clients.
     successors: BTreeMap<u64, u64>,
 }
@@ -41,7 +34,6 @@ impl Groups {
             groups: nodes.chunks(nodes.len() / count).map(group).collect(),
             claims: BTreeMap::new(),
             elected_at: Duration::ZERO,
-            first_leader: None,
             successors: BTreeMap::new(),
         }
     }
@@ -78,16 +70,6 @@ impl Groups {
     /// The leader of a shard, if that exists and has one.
     pub(super) fn leader(&self, shard: u16) -> Option<u64> {
         self.of_shard(shard)?.leader
-    }
-
-    /// The node that has the role at this place of [`FIRST_ROLES`]. The first call that finds a
-    /// leader gives out all these roles.
-    pub(super) fn first_role(&mut self, place: usize) -> Option<u64> {
-        self.first_leader = self.first_leader.or(self.leader(0));
-        let leader = self.first_leader?;
-
-        let members = self.members(self.group_of(leader)).iter().copied();
-        [leader].into_iter().chain(members.filter(|member| *member != leader)).nth(place)
     }
 
     /// The time at which a node has last begun to lead.
@@ -158,19 +140,6 @@ mod tests {
 
         groups.step_down(1);
         assert_eq!(groups.leader(0), Some(2));
-    }
-
-    #[test]
-    fn the_first_roles_stay_with_their_nodes_after_an_election() {
-        let mut groups = Groups::new(1..=3, 1);
-        assert_eq!(groups.first_role(0), None);
-
-        groups.claim(2, Some(1), NOW);
-        assert_eq!(groups.first_role(1), Some(1));
-
-        groups.claim(3, Some(2), NOW);
-        let holders = [0, 1, 2, 3].map(|place| groups.first_role(place));
-        assert_eq!(holders, [Some(2), Some(1), Some(3), None]);
     }
 
     #[test]

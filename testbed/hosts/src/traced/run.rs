@@ -141,7 +141,7 @@ async fn stop_in_start_up(machines: &Machines) -> RunResult {
 async fn time_workload(machines: &Machines, until: Option<&Until>) {
     let now = machines.now();
     machines.driver.get().origin = Some(now);
-    machines.disks.begin(now);
+    machines.disks.begin(machines.layout().scenario(), now);
     machines.points.begin(now);
     if let Some(fork) = machines.layout().plan().fork {
         let mut driver = machines.driver.get();

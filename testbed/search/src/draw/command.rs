@@ -20,7 +20,7 @@ use testbed::units::millis;
 
 use super::generator::Generator;
 use super::points::Strike;
-use super::{draw_crash_state, rollout, steps};
+use super::{draw_disks, rollout, steps};
 use crate::pace::{self, DEPOSING, Failovers};
 use crate::repertoire::Repertoire;
 use crate::survey::{Baseline, Survey};
@@ -131,7 +131,7 @@ pub(super) fn draw(
 
     add_rollout(&mut scenario, repertoire, baseline, &mut stream(seed, "rollout", 0));
 
-    draw_crash_state(&mut scenario, rng);
+    draw_disks(&mut scenario, rng);
     scenario
 }
 
@@ -177,6 +177,10 @@ fn add_rollout(
     baseline: &Baseline,
     rng: &mut StdRng,
 ) {
+    if !rollout::is_due(scenario, repertoire, rng) {
+        return;
+    }
+
     let mut paced = scenario.clone();
     paced.workload.duration = baseline.length.clamp(ROLLOUT_MIN, DURATION_MAX);
     let mut without_quiet = repertoire.clone();

@@ -17,8 +17,6 @@ use testbed::spec::scenario::{
 use testbed::spec::system::{ArgumentKind, LEADER_OR_ANY};
 use testbed::units::{Bandwidth, Offset, millis};
 
-pub use self::timing::Rhythm;
-
 /// The timeout of a system that has shown none.
 const USUAL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,7 +26,7 @@ const SUBSET_SHARE: f64 = 0.4;
 /// Share of the slow disks and links whose delay is near a timeout.
 const VERY_SLOW_SHARE: f64 = 0.5;
 
-/// Maximum numbers of starts of nodes in a burst. One costs as much as seconds of a run.
+/// Maximum numbers of starts of nodes in a run. One costs as much as seconds of a run.
 const STARTS_MAX: u64 = 24;
 const STARTS_OF_SERVERS_MAX: u64 = 9;
 
@@ -79,8 +77,8 @@ pub(super) struct Bearable {
     pub(super) loss_percent: u32,
     /// Factor for the share of reordered messages.
     pub(super) reordering: f64,
-    /// Number of starts of nodes in one burst.
-    starts: u64,
+    /// Number of starts of nodes in one run.
+    pub(super) starts: u64,
 }
 
 impl Bearable {

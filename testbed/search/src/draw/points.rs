@@ -14,7 +14,7 @@ use testbed::spec::scenario::{
     ScheduledFault, Start, Target,
 };
 
-use super::generator::timing::between;
+use super::generator::timing::{between, waiting};
 use super::{members, services};
 use crate::repertoire::Repertoire;
 use crate::victims;
@@ -62,11 +62,7 @@ impl Strike {
 
     /// Lets it fire within these milliseconds.
     pub(super) fn within(self, window: Range<u64>, lasts_ms: u64) -> ScheduledFault {
-        let mut scheduled = between(self.fault, window.start, window.end);
-        if !scheduled.fault.is_instantaneous() {
-            scheduled.end = End::For(Duration::from_millis(lasts_ms));
-        }
-        ScheduledFault { point: self.point, ..scheduled }
+        ScheduledFault { point: self.point, ..waiting(self.fault, window, lasts_ms) }
     }
 
     /// Lets it fire between a start and the end of a workload, and last until that end.

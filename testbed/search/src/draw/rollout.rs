@@ -10,6 +10,13 @@ use testbed::units::millis;
 
 use crate::repertoire::Repertoire;
 
+/// Whether a seed has a rollout.
+pub(super) fn is_due(scenario: &Scenario, repertoire: &Repertoire, rng: &mut StdRng) -> bool {
+    let is_needed = scenario.upgrade().is_required() || repertoire.kinds(scenario).is_empty();
+    let is_spared: bool = rng.random();
+    !repertoire.changes(scenario).is_empty() && (is_needed || !is_spared)
+}
+
 /// Adds a rollout to the other faults of a seed.
 pub(super) fn draw(
     scenario: &Scenario,
@@ -18,14 +25,6 @@ pub(super) fn draw(
     rng: &mut StdRng,
 ) {
     let changes = repertoire.changes(scenario);
-    let is_needed = scenario.upgrade().is_required() || faults.is_empty();
-    let is_spared = faults.iter().any(ScheduledFault::is_loss) || rng.random();
-    if changes.is_empty() || (is_spared && !is_needed) {
-        return;
-    }
-
-    // A lost node may have had the only copy of what was written while another one was down.
-    faults.retain(|scheduled| !scheduled.is_loss());
 
     // Some rollouts stop halfway, so that both versions meet the remaining faults.
     let mut hosts = scenario.upgrade().hosts();

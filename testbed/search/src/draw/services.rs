@@ -7,47 +7,32 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use testbed::spec::scenario::{Fault, FaultKind, Group, Scenario, ScheduledFault, Target};
 
-use super::style::Style;
+use super::deck::{Card, deal};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
-/// The styles that take turns at a service. It has no failovers, so no ambush can wait for one.
-const STYLES: [Style; 5] =
-    [Style::Crashes, Style::Storm, Style::Mixed, Style::Crashes, Style::Races];
-
-/// What some faults of a seed aim at.
-pub(super) struct Aim {
-    /// All nodes, or a service.
-    pub(super) target: Target,
-    pub(super) style: Style,
-    /// Whether the seed has a second aim, which gets half of its faults.
-    pub(super) is_shared: bool,
-}
-
-/// The one or two aims of a seed. Consecutive seeds take turns: the nodes, a service, and both.
-pub(super) fn aims(scenario: &Scenario, repertoire: &Repertoire, seed: u64) -> Vec<Aim> {
+/// The hosts that a seed aims at: the nodes, a service, or both.
+pub(super) fn aims(scenario: &Scenario, repertoire: &Repertoire, seed: u64) -> Card<Vec<Target>> {
     let can_fail = |target: &Target| !repertoire.kinds_at(scenario, *target).is_empty();
     let services: Vec<Target> = victims::services(scenario).filter(can_fail).collect();
-
-    let at_nodes =
-        |is_shared| Aim { target: Target::ALL, style: Style::of(seed, scenario), is_shared };
-    let at_service = |is_shared| {
-        // Each service has a style before any has the next.
-        let round = (seed / 3) as usize;
-        let style = STYLES[round / services.len() % STYLES.len()];
-        Aim { target: services[round % services.len()], style, is_shared }
-    };
-
-    match seed % 3 {
-        _ if services.is_empty() => vec![at_nodes(false)],
-        // A system may need its services to replace a node, so they stay up for a loss.
-        _ if matches!(Style::of(seed, scenario), Style::Loss(_)) && can_fail(&Target::ALL) => {
-            vec![at_nodes(false)]
-        }
-        0 if can_fail(&Target::ALL) => vec![at_nodes(false)],
-        2 if repertoire.limits.faults > 1 => vec![at_service(true), at_nodes(true)],
-        _ => vec![at_service(false)],
+    if services.is_empty() {
+        return Card { choice: vec![Target::ALL], turn: seed };
     }
+
+    // An application is tested by what it depends on, and a store by its own nodes.
+    let (of_nodes, of_service) = if victims::is_application(scenario) { (3, 6) } else { (6, 2) };
+    let has_nodes = u64::from(can_fail(&Target::ALL));
+    let mut deck = vec![([Some(Target::ALL), None], has_nodes * of_nodes * services.len() as u64)];
+    for service in services {
+        deck.push(([Some(service), None], of_service));
+        deck.push((
+            [Some(service), Some(Target::ALL)],
+            has_nodes * u64::from(repertoire.limits.faults > 1),
+        ));
+    }
+
+    let Card { choice, turn } = deal("aim", &deck, seed);
+    Card { choice: choice.into_iter().flatten().collect(), turn }
 }
 
 /// Lets a fault that was drawn for nodes hit a service, or its links. Its point counts the calls of

@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use rand::Rng as _;
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _};
 use testbed::seed::one_of;
 use testbed::spec::pattern::Pattern;
 use testbed::spec::scenario::StepFault::{ConnectionReset, HeldRequest, LostReply, WorkerKilled};
@@ -24,16 +24,13 @@ use testbed::spec::scenario::{
 };
 use testbed::units::millis;
 
+use super::deck::{Card, deal};
 use super::generator::Generator;
 use super::generator::timing::between;
 use super::points::{PointFault, PointGenerator, Strike};
 use crate::repertoire::Repertoire;
 use crate::survey::{Step, Survey};
 use crate::victims;
-
-/// Whether each of some consecutive seeds aims at the steps. Their number is a prime that the other
-/// styles do not use, so that slices, workloads and those styles all get their turns.
-const TURNS: [bool; 11] = [true, false, true, true, false, true, true, false, true, true, false];
 
 /// Mean times between two faults, in milliseconds. A crash costs a start.
 const RESET_PERIOD_MS: u64 = 250;
@@ -42,6 +39,9 @@ const CRASH_PERIOD_MS: u64 = 1_500;
 
 /// Maximum number of faults of one sort.
 const BURST_MAX: u64 = 40;
+
+/// Number of faults in a run that repeats one. They must use up the pools of several nodes.
+const REPETITIONS: u64 = 100;
 
 /// Lengths of holds. Most let a few other requests overtake, and some outlast a timeout or a lease.
 const HOLDS_MS: [u64; 6] = [250, 400, 400, 600, 1_200, 3_500];
@@ -170,17 +170,21 @@ fn or_assumed(steps: Vec<Step>, scenario: &Scenario, repertoire: &Repertoire) ->
 }
 
 /// Whether a seed aims at the steps.
-pub(super) fn has_turn(
+pub(super) fn turn(
     scenario: &Scenario,
     repertoire: &Repertoire,
     survey: &Survey,
     seed: u64,
-) -> bool {
+) -> Card<bool> {
     let points = PointGenerator::new(scenario, repertoire);
     let can_hit = |sort| !strikes(sort, &survey.steps, &points).is_empty();
-    repertoire.limits.at_steps.is_some()
-        || (TURNS[(seed % TURNS.len() as u64) as usize]
-            && [LostReply, HeldRequest, WorkerKilled].into_iter().any(can_hit))
+    let is_wanted = repertoire.limits.at_steps.is_some();
+    if is_wanted || ![LostReply, HeldRequest, WorkerKilled].into_iter().any(can_hit) {
+        return Card { choice: is_wanted, turn: seed };
+    }
+
+    // Such a run has as many requests as several others.
+    deal("steps", &[(true, 2), (false, 3)], seed)
 }
 
 /// Faults of one sort for a command, at up to `most` steps. Each waits for one of the requests that
@@ -241,6 +245,14 @@ impl StepComposer<'_> {
             return self.burst(fault, after(0)..after(100));
         }
 
+        // A pool may lose a place with each fault, and any restart would give them all back.
+        if self.generator.rng.random_ratio(1, 4) {
+            let faults = self.again_and_again(after(0)..after(100));
+            if !faults.is_empty() {
+                return faults;
+            }
+        }
+
         // One sort follows the other, the mildest first. Each operation without an outcome gives
         // the checks another excuse for what they see later.
         let mut parts = vec![
@@ -260,6 +272,24 @@ impl StepComposer<'_> {
 
     fn allows(&self, kind: FaultKind, target: Target) -> bool {
         self.points.allows(kind.name(), target)
+    }
+
+    /// The same fault of connections on one link, many times within these milliseconds.
+    fn again_and_again(&mut self, window: Range<u64>) -> Vec<ScheduledFault> {
+        let to_services = self.survey.steps.iter().filter(|step| !step.to.is_node());
+        let Some(step) = to_services.choose(self.generator.rng) else { return Vec::new() };
+
+        let sort = self.generator.one_of(&[LostReply, LostReply, ConnectionReset, HeldRequest]);
+        let mut steps = self.survey.steps.clone();
+        steps.retain(|other| {
+            other.from == step.from && other.to == step.to && other.count >= USUAL_COUNT
+        });
+        let strikes = strikes(sort, &steps, &self.points);
+
+        let period = ((window.end - window.start) / REPETITIONS).max(1);
+        let lasts = length_ms(sort, self.generator.rng);
+        let turns = window.step_by(period as usize).zip(strikes.into_iter().cycle());
+        turns.filter_map(|(at, strike)| self.schedule(strike, at..at + 2 * period, lasts)).collect()
     }
 
     /// One fault after the other within these milliseconds. The steps take turns.

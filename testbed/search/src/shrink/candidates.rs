@@ -60,6 +60,7 @@ pub(super) fn scripted(scenario: &Scenario, history: &[Event], unit: Duration) -
         together: false,
         readers: 0, // A script says who reads.
         skip: Duration::ZERO,
+        load: default.load,
         mix: default.mix,
         levels: default.levels,
         ops_per_second: default.ops_per_second,

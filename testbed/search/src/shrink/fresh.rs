@@ -150,6 +150,7 @@ pub(super) fn relaxed(scenario: &Scenario) -> Scenario {
     let mut relaxed = scenario.clone();
     if may_rearrange(scenario) {
         set_duration(&mut relaxed, scenario.workload.duration * 5 / 4);
+        relaxed.workload.load = scenario.workload.load.clone();
         wait_for_targets(&mut relaxed);
     }
     relaxed
@@ -170,6 +171,7 @@ fn set_duration(scenario: &mut Scenario, duration: Duration) {
     workload.duration = Duration::from_secs_f64(duration.as_secs_f64().ceil());
     workload.min_duration = None;
     workload.skip = Duration::ZERO;
+    workload.load.0.clear();
 }
 
 /// Lets each fault wait for its role or its point until the next of its sort is due.

@@ -11,6 +11,7 @@ use super::candidates::{self, Renumber};
 use super::{Shrinker, fresh, minimise};
 use testbed::spec::scenario::{Scenario, ScheduledFault, Start};
 use testbed::workload::WorkloadKind;
+use testbed::workload::load::Load;
 
 /// Units to which the times of a run are rounded, tried in this order until the run still fails.
 /// A few failures disappear with milliseconds. For them, microseconds are precise enough.
@@ -27,7 +28,7 @@ const READABLE_FAULTS: usize = 4;
 
 impl Shrinker<'_> {
     /// The largest steps come first: they make all later runs cheaper, and the budget may end.
-    const PASSES: [fn(&mut Self); 12] = [
+    const PASSES: [fn(&mut Self); 13] = [
         Self::drop_faults_early,
         Self::pin_faults,
         Self::script_evidence,
@@ -35,6 +36,7 @@ impl Shrinker<'_> {
         Self::drop_faults,
         Self::script_history,
         Self::drop_steps,
+        Self::even_out_load,
         Self::skip_start,
         Self::scale_down,
         Self::drop_shards,
@@ -288,6 +290,24 @@ impl Shrinker<'_> {
             candidate.workload.script = steps.to_vec();
             self.attempt(&candidate)
         });
+    }
+
+    /// Tries a steady load, or else one without its surges.
+    fn even_out_load(&mut self) {
+        let mut capped = Load::default();
+        for change in &self.best.workload.load.0 {
+            capped.set(change.at.0, change.factor.min(1.0));
+        }
+
+        for load in [Load::default(), capped] {
+            let mut candidate = self.best.clone();
+            candidate.workload.load = load;
+            if candidate.workload.operations() < self.best.workload.operations()
+                && self.attempt(&candidate)
+            {
+                return;
+            }
+        }
     }
 
     /// Leaves out the random operations before some time.

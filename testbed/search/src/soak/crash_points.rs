@@ -4,6 +4,9 @@
 //! A few runs list the sends, writes, syncs, renames and removals of all hosts. Each trial is the
 //! same as one of these runs up to a call, and has a crash right before or right after it.
 //!
+//! A soak seldom has time for all points. So it first tries one of each kind, the rare kinds first,
+//! and makes the runs that list further points in between.
+//!
 //! | file | content |
 //! |---|---|
 //! | `runs.rs` | the scenarios of the runs that list calls |
@@ -14,7 +17,8 @@ mod crashes;
 mod runs;
 mod steps;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,36 +26,46 @@ use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
-use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_plan};
-use testbed::spec::scenario::{Call, Scenario, ScenarioFile, Target};
+use testbed::spec::scenario::{Call, Scenario, Target};
 
 use self::crashes::{Crash, Stage};
+use self::runs::Listing;
 use self::steps::{Signature, Step};
-use super::{Config, Control, check_works};
+use super::{Config, Control, Trial, check_works};
 use crate::draw::points::PointGenerator;
 use crate::planner::Planner;
 use crate::survey::Survey;
 use crate::victims;
 
-/// A soak tries this many points before it makes the runs that list those of recoveries and of rare
-/// steps. A brief soak would spend most of its time on these runs.
-const EARLY_POINTS: usize = 8;
+/// Number of points between two runs that list further ones.
+const POINTS_PER_LISTING: usize = 4;
 
 /// The crash points of a scenario.
 pub(super) struct CrashPoints<'a> {
-    backend: &'a dyn Backend,
+    planner: Arc<Planner<'a>>,
     config: &'a Config,
-    file: &'a ScenarioFile,
     seed: u64,
     generator: PointGenerator,
-    /// The short run with its steps, until the further runs have been derived from it.
-    short: Option<(Arc<Scenario>, Vec<Step>)>,
-    /// The points of all slices, in their order.
-    entries: Vec<Entry>,
-    /// Number of the steps so far with each signature. Several recoveries may be alike.
+    /// The runs that have yet to list their points.
+    listings: VecDeque<(Listing, Scenario)>,
+    /// The signatures of the short run.
+    usual: BTreeSet<Signature>,
+    /// The points of all slices that have their numbers.
+    numbered: Vec<Entry>,
+    /// The other points that have been listed, the next one last.
+    waiting: Vec<Entry>,
+    /// Number of the steps so far of each kind. Several recoveries may be alike.
     repetitions: BTreeMap<(Stage, Signature), usize>,
+}
+
+/// The crash point of a trial.
+#[derive(Clone, Copy)]
+pub(super) struct CrashPoint {
+    /// Its number among those of all slices.
+    pub(super) number: u64,
+    pub(super) is_first_of_kind: bool,
 }
 
 /// One crash point.
@@ -70,14 +84,14 @@ struct Rank {
     repetition: usize,
     /// Number of the more telling crashes at the same step.
     crash: usize,
-    /// The position of the signature in its stage, so that the stages take turns.
+    /// The position of the signature in its stage, the rarest first, so that the stages take turns.
     turn: usize,
 }
 
 impl<'a> CrashPoints<'a> {
     /// Runs a scenario without a crash, and lists its crash points.
     pub(super) fn find(
-        planner: &Planner<'a>,
+        planner: Arc<Planner<'a>>,
         start: u64,
         config: &'a Config,
     ) -> Result<Self, Error> {
@@ -86,20 +100,21 @@ impl<'a> CrashPoints<'a> {
         let seed = scenario.seed.unwrap_or(start);
         let generator = PointGenerator::new(scenario, &planner.repertoire);
         let mut points = Self {
-            backend,
+            planner: planner.clone(),
             config,
-            file,
             seed,
             generator,
-            short: None,
-            entries: Vec::new(),
+            listings: VecDeque::new(),
+            usual: BTreeSet::new(),
+            numbered: Vec::new(),
+            waiting: Vec::new(),
             repetitions: BTreeMap::new(),
         };
         if planner.survey().is_some_and(|survey| !points.may_have_any(survey)) {
             return Ok(points);
         }
 
-        let short = Arc::new(runs::short(planner, &points.generator, seed));
+        let short = Arc::new(runs::short(&planner, &points.generator, seed));
         let plan = Plan::new(short.clone(), seed);
         let (report, result) = run_plan(backend, &plan);
         check_works(backend, config, &plan, &report, &result)?;
@@ -109,8 +124,11 @@ impl<'a> CrashPoints<'a> {
         points.add_if_failed(&short, &report);
         points.add(&short, Stage::Workload, &steps);
         points.add(&short, Stage::StartUp, &steps::of_start_up(&result.calls));
-        points.entries.sort_by_key(|entry| entry.rank);
-        points.short = Some((short, steps));
+        if !points.waiting.is_empty() {
+            points.listings =
+                runs::further(&planner, &short, &steps, &points.generator, seed).into();
+        }
+        points.usual = steps.into_iter().map(|step| step.signature).collect();
 
         // Beside other scenarios, crash points are only a part of the search.
         if !config.scenarios.is_empty() {
@@ -126,7 +144,7 @@ impl<'a> CrashPoints<'a> {
         if !result.calls.is_complete() {
             return refuse("it has too many; lower its `duration` or its `ops_per_second`");
         }
-        if points.entries.is_empty() {
+        if points.waiting.is_empty() {
             return refuse(
                 "it has none; the nodes must do something, and tolerate `kill` or `power_loss`",
             );
@@ -136,7 +154,7 @@ impl<'a> CrashPoints<'a> {
 
     /// Whether other trials crash an application at its messages, many times in each run.
     fn is_beside_steps(&self) -> bool {
-        victims::is_application(&self.file.scenario) && !self.config.scenarios.is_empty()
+        victims::is_application(&self.planner.file.scenario) && !self.config.scenarios.is_empty()
     }
 
     /// Whether such calls are worth a run each. The files of a shipped database say little about
@@ -144,13 +162,13 @@ impl<'a> CrashPoints<'a> {
     fn is_wanted(&self, hosts: Target, call: Call) -> bool {
         let is_on_file = !matches!(call, Call::Send | Call::Log);
         !self.is_beside_steps()
-            || (is_on_file && !victims::is_shipped_service(&self.file.scenario, hosts))
+            || (is_on_file && !victims::is_shipped_service(&self.planner.file.scenario, hosts))
     }
 
     /// Whether the runs that list points are worth their time.
     fn may_have_any(&self, survey: &Survey) -> bool {
         !self.is_beside_steps()
-            || victims::all(&self.file.scenario).any(|hosts| {
+            || victims::all(&self.planner.file.scenario).any(|hosts| {
                 survey.of(hosts).calls.iter().any(|kind| self.is_wanted(hosts, kind.call))
             })
     }
@@ -158,25 +176,44 @@ impl<'a> CrashPoints<'a> {
     /// Number of the points of the config's slice that have been listed so far.
     pub(super) fn count(&self) -> u64 {
         let (slice, slices) = self.config.slice;
-        (self.entries.len() as u64).saturating_sub(slice).div_ceil(slices)
+        ((self.numbered.len() + self.waiting.len()) as u64).saturating_sub(slice).div_ceil(slices)
     }
 
-    /// Lists what is needed to know the points of this slice up to an index.
+    /// Number of the kinds of points that have been listed so far, in all slices.
+    pub(super) fn kinds(&self) -> u64 {
+        self.repetitions.values().filter(|count| **count > 0).count() as u64
+    }
+
+    /// Gives the points of this slice their numbers, up to an index.
     pub(super) fn list_up_to(&mut self, index: u64, control: &dyn Control) -> Result<(), Error> {
-        let early = EARLY_POINTS.min(self.entries.len());
-        if early > 0 && self.number(index) >= early as u64 {
-            self.list_the_rest(early, control)?;
+        while self.numbered.len() as u64 <= self.number(index) {
+            let is_due = self.numbered.len() % POINTS_PER_LISTING == 1;
+            if is_due {
+                self.list_more(control)?;
+            }
+            while self.waiting.is_empty() && !self.listings.is_empty() {
+                self.list_more(control)?;
+            }
+
+            let Some(next) = self.waiting.pop() else { break };
+            self.numbered.push(next);
         }
         Ok(())
     }
 
-    /// The number and the scenario of the crash point at an index of this slice. The crash is the
-    /// last fault.
-    pub(super) fn get(&self, index: u64) -> Option<(u64, Arc<Scenario>)> {
+    /// The trial of the crash point at an index of this slice. The crash is its last fault.
+    pub(super) fn trial(&self, index: u64) -> Option<Trial> {
         let number = self.number(index);
-        let Entry { base, crash, .. } = self.entries.get(number as usize)?;
-        let with_crash = crash.as_ref().map(|crash| Arc::new(crash.added_to(base)));
-        Some((number, with_crash.unwrap_or_else(|| base.clone())))
+        let Entry { rank, base, crash } = self.numbered.get(number as usize)?;
+        let is_first_of_kind = crash.is_some() && rank.repetition == 0 && rank.crash == 0;
+
+        let scenario = crash.as_ref().map_or(base.clone(), |crash| Arc::new(crash.added_to(base)));
+        let crash_point = Some(CrashPoint { number, is_first_of_kind });
+        let trial = Trial { crash_point, ..Trial::new(index, Plan::new(scenario, self.seed)) };
+        Some(match crash {
+            Some(crash) if crash.is_strict => trial.under_strictest_model(crash.state),
+            _ => trial,
+        })
     }
 
     /// The number of a point of this slice among those of all slices.
@@ -185,32 +222,28 @@ impl<'a> CrashPoints<'a> {
         index.saturating_mul(slices).saturating_add(slice)
     }
 
-    /// Adds the points of recoveries and of rare steps, unless that has been done. The first `kept`
-    /// points keep their numbers.
-    fn list_the_rest(&mut self, kept: usize, control: &dyn Control) -> Result<(), Error> {
-        let Some((short, steps)) = self.short.take() else { return Ok(()) };
-        let known: BTreeSet<&Signature> = steps.iter().map(|step| &step.signature).collect();
+    /// Makes the next of the further runs, if one is left, and adds its points.
+    fn list_more(&mut self, control: &dyn Control) -> Result<(), Error> {
+        let Some((listing, base)) = self.listings.pop_front() else { return Ok(()) };
+        let base = Arc::new(base);
+        let result = self.run(&base, control)?;
+        let mut steps = steps::of_workload(&base, &result.calls);
 
-        for (host, base) in runs::recoveries(&short, &steps, &self.generator) {
-            let base = Arc::new(base);
-            let result = self.run(&base, control)?;
-            let mut faults = result.events.iter().filter_map(FaultEvent::beginning);
-            if let Some(crash) = faults.find(|fault| fault.index + 1 == base.faults.len()) {
-                let restart = Duration::from_nanos(crash.time) + runs::DOWNTIME;
-                let mut steps = steps::of_workload(&base, &result.calls);
-                steps.retain(|step| step.made.host == host && step.made.time >= restart);
-                self.add(&base, Stage::Recovery, &steps::of_recovery(steps, &known));
+        match listing {
+            Listing::Recovery(host) => {
+                let mut faults = result.events.iter().filter_map(FaultEvent::beginning);
+                if let Some(crash) = faults.find(|fault| fault.index + 1 == base.faults.len()) {
+                    let restart = Duration::from_nanos(crash.time) + runs::DOWNTIME;
+                    steps.retain(|step| step.made.host == host && step.made.time >= restart);
+                    self.add(&base, Stage::Recovery, &steps::of_recovery(steps, &self.usual));
+                }
             }
+            Listing::State(state, time) => {
+                steps.retain(|step| time.contains(&step.made.time));
+                self.add(&base, Stage::In(state), &steps::of_state(steps, &self.usual));
+            }
+            Listing::Long => self.add(&base, Stage::Rare, &steps::rare(steps, &self.usual)),
         }
-
-        // A scenario with faults and operations of its own says itself how far to go.
-        if self.file.random().is_some() {
-            let base = Arc::new(runs::long(&short));
-            let steps = steps::of_workload(&base, &self.run(&base, control)?.calls);
-            self.add(&base, Stage::Rare, &steps::rare(steps, &known));
-        }
-
-        self.entries[kept..].sort_by_key(|entry| entry.rank);
         Ok(())
     }
 
@@ -220,7 +253,7 @@ impl<'a> CrashPoints<'a> {
             return Err(Error::Interrupted);
         }
 
-        let (report, result) = run_plan(self.backend, &Plan::new(base.clone(), self.seed));
+        let (report, result) = run_plan(self.planner.backend, &Plan::new(base.clone(), self.seed));
         check_not_aborted(&report)?;
         self.add_if_failed(base, &report);
         Ok(result)
@@ -228,7 +261,7 @@ impl<'a> CrashPoints<'a> {
 
     fn add_if_failed(&mut self, base: &Arc<Scenario>, report: &SeedReport) {
         if Judge::of(base).run(report).outcome == Outcome::Fail {
-            self.entries.push(Entry { rank: Rank::default(), base: base.clone(), crash: None });
+            self.waiting.push(Entry { rank: Rank::default(), base: base.clone(), crash: None });
         }
     }
 
@@ -241,20 +274,26 @@ impl<'a> CrashPoints<'a> {
             }
         }
 
+        // A seed mostly fails to hit the steps of a state, so they get most of the first turns.
+        let spacing = if matches!(stage, Stage::In(_)) { 1 } else { 3 };
+        let mut alike = Vec::from_iter(alike);
+        alike.sort_by_key(|(_, steps)| steps.len());
+
         for (turn, (signature, steps)) in alike.into_iter().enumerate() {
             let count = self.repetitions.entry((stage, signature.clone())).or_default();
-            let earlier = *count;
-            *count += steps.len();
 
             // The last one comes first, since it has most data to lose.
-            for (repetition, step) in (earlier..).zip(steps.into_iter().rev()) {
+            for step in steps.into_iter().rev() {
                 let crashes = crashes::at(step, stage, base, &self.generator);
-                self.entries.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
-                    rank: Rank { repetition, crash: index, turn },
+                let repetition = *count;
+                *count += usize::from(!crashes.is_empty());
+                self.waiting.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
+                    rank: Rank { repetition, crash: index, turn: turn * spacing },
                     base: base.clone(),
                     crash: Some(crash),
                 }));
             }
         }
+        self.waiting.sort_by_key(|entry| (entry.crash.is_none(), Reverse(entry.rank)));
     }
 }

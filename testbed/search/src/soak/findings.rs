@@ -296,12 +296,13 @@ impl Triage<'_> {
 
     /// Shrinks the trial. Returns `None` if that is pointless, or if there is no time for it.
     fn shrink(&self, symptom: &Symptom) -> Result<Option<ShrinkResult>, Error> {
-        if symptom.is_vacuous() || self.control.stops_shrinking() {
+        let runs_max = self.config.shrink_runs;
+        if symptom.is_vacuous() || runs_max == Some(0) || self.control.stops_shrinking() {
             return Ok(None);
         }
 
         let options =
-            shrink::Options { symptom: Some(symptom.clone()), runs_max: None, makes_test: true };
+            shrink::Options { symptom: Some(symptom.clone()), runs_max, makes_test: true };
 
         let go_on = |_| {
             if self.control.stops_shrinking() {
@@ -317,7 +318,7 @@ impl Triage<'_> {
     fn retry(&self, symptom: &Symptom) -> Rate {
         let Plan { scenario, seed, .. } = &self.trial.plan;
         let mut rate = Rate::default();
-        for retry in 1..=RETRIES_MAX {
+        for retry in 1..=RETRIES_MAX.min(self.config.shrink_runs.unwrap_or(u64::MAX)) {
             if rate.failed == RECURRENCES || self.control.stops_shrinking() {
                 break;
             }
@@ -346,7 +347,7 @@ impl Triage<'_> {
     fn finding(&self, symptom: &Symptom, report: &SeedReport) -> Finding {
         let Trial { plan: Plan { scenario, seed, .. }, crash_point, .. } = self.trial;
         let finding = Finding::new(scenario, *seed, &self.config.commit, symptom, report);
-        Finding { crash_point: *crash_point, ..finding }
+        Finding { crash_point: crash_point.map(|point| point.number), ..finding }
     }
 
     fn dir(&self, finding: &Finding) -> PathBuf {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use checker::text::{counted, seconds};
 use testbed::output::report::Table;
 
+use super::coverage::in_lines;
 use super::tally::Tally;
 use testbed::problem::listed;
 use testbed::units::nanoseconds;
@@ -92,33 +93,58 @@ impl Tally {
 
         let total = self.fault_count();
         row("faults", format!("{total}, of which {} at a system call", self.faults_at_points));
-        for line in Vec::from_iter(&self.faults).chunks(5) {
-            row("", listed(line.iter().map(|(name, count)| format!("{count} {name}"))));
-        }
-        if !self.faults.contains_key("power_loss") {
-            row("not tested", "no power_loss, so a missing fsync cannot show".to_owned());
+        let fired = self.faults.iter().filter(|(_, count)| **count > 0);
+        for (title, line) in
+            in_lines("", fired.map(|(name, count)| format!("{count} {name}")).collect())
+        {
+            row(title, line);
         }
         if self.crash_points > 0 {
-            row("crash points", format!("{} of {}", self.crash_points_tried, self.crash_points));
+            let kinds = format!(
+                "{} of their {}",
+                self.crash_kinds_tried,
+                counted(self.crash_kinds as usize, "kind")
+            );
+            row(
+                "crash points",
+                format!("{} of {}, with {kinds}", self.crash_points_tried, self.crash_points),
+            );
         }
         if self.crash_points_missed > 0 {
             row("", format!("{} more did not fire", self.crash_points_missed));
         }
         if !self.disk_models.is_empty() {
-            row("disk model", listed(&self.disk_models));
-        }
-        if self.stricter_runs > 0 {
-            let runs = counted(self.stricter_runs as usize, "more run");
-            row("", format!("{runs} under stricter models"));
-        }
-        for (title, text) in self.coverage.rows(&self.faults) {
-            row(title, text);
+            let mut models = listed(&self.disk_models);
+            if self.stricter_runs > 0 {
+                models +=
+                    &format!(", and strict in {}", counted(self.stricter_runs as usize, "run"));
+            }
+            row("disk model", models);
         }
         let mut changes = format!("{} seen", counted(self.leader_changes as usize, "change"));
         for (service, count) in &self.failovers_of_services {
             changes += &format!(", and {count} in {service}");
         }
-        row("leader", changes);
+        if self.expects_failover
+            || self.leader_changes > 0
+            || !self.failovers_of_services.is_empty()
+        {
+            row("leader", changes);
+        }
+        for (title, text) in self.coverage.rows(&self.faults) {
+            row(title, text);
+        }
+        if !self.ruts.skipped.is_empty() {
+            let seeds = counted(self.ruts.skipped.values().sum::<u64>() as usize, "seed");
+            let features = listed(self.ruts.skipped.keys());
+            row("skipped", format!("{seeds} that would probably fail as others have: {features}"));
+        }
+        for name in &self.shims {
+            row(
+                "cost",
+                format!("{name} is a shim, which is slow to start; put the real one first in PATH"),
+            );
+        }
         if let Some(note) = self.cost.note(self.runs) {
             row("cost", note);
         }

@@ -21,6 +21,8 @@ use testbed::workload::templates::{Templates, short_name};
 
 use super::Trial;
 use super::coverage::Coverage;
+use super::crash_points::CrashPoint;
+use super::ruts::Ruts;
 
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,12 +80,19 @@ pub struct Tally {
     pub crash_points_tried: u64,
     /// Number of those whose run has ended without the crash.
     pub crash_points_missed: u64,
+    /// Number of the kinds of the listed points, and of those that a crash has hit.
+    pub(super) crash_kinds: u64,
+    pub(super) crash_kinds_tried: u64,
     /// The disk models of the runs. Empty in real time and in the simulator.
     pub disk_models: BTreeSet<DiskModel>,
-    /// Number of the repetitions of runs under a stricter model.
+    /// Number of the runs under a stricter model.
     pub stricter_runs: u64,
     /// What else could have been drawn.
     pub(super) coverage: Coverage,
+    /// What leads to the failures that are known.
+    pub(super) ruts: Ruts,
+    /// The programs that the runs have started through a version manager.
+    pub(super) shims: BTreeSet<String>,
     /// How often another node was seen to lead.
     pub leader_changes: u64,
     /// The same for each service that the faults should make fail over.
@@ -180,8 +189,14 @@ impl Tally {
         }
 
         self.cost = self.cost.plus(result.cost);
-        if trial.crash_point.is_some() {
-            self.add_crash_point(&trial.plan.scenario, result);
+        let files = result.inputs.iter().flat_map(|inputs| &inputs.files);
+        let shims = files.filter(|path| {
+            path.parent().is_some_and(|dir| dir.ends_with("shims")) && path.is_file()
+        });
+        self.shims.extend(shims.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())));
+
+        if let Some(point) = trial.crash_point {
+            self.add_crash_point(point, &trial.plan.scenario, result);
         }
         let (low, high) = self.seeds.unwrap_or((trial.plan.seed, trial.plan.seed));
         self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
@@ -217,7 +232,7 @@ impl Tally {
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 
-        self.coverage.add(&fired(&trial.plan.scenario, &result.events), &result.events);
+        self.coverage.add(trial, result);
         self.leader_changes += leader_changes(result);
         for service in &result.failovers_of_services {
             *self.failovers_of_services.entry(*service).or_default() += 1;
@@ -264,10 +279,11 @@ impl Tally {
     }
 
     /// Counts the crash point that is the last fault of a scenario.
-    fn add_crash_point(&mut self, scenario: &Scenario, result: &RunResult) {
+    fn add_crash_point(&mut self, point: CrashPoint, scenario: &Scenario, result: &RunResult) {
         let crash = scenario.faults.last().filter(|last| last.point.is_some());
         if crash.is_some_and(|crash| fired(scenario, &result.events).contains(&crash)) {
             self.crash_points_tried += 1;
+            self.crash_kinds_tried += u64::from(point.is_first_of_kind);
         } else {
             self.crash_points_missed += 1;
         }

@@ -1,25 +1,31 @@
 //! Which run comes next. A trial follows from its number, so slices never overlap, and a soak can
 //! go on where it has stopped.
 //!
-//! No trial depends on the results of earlier ones. Feedback as in Mallory (Meng et al., CCS 2023)
-//! found planted bugs later, not sooner; `docs/measurements.md` has the figures.
+//! No trial depends on the results of earlier ones, though it may be [skipped](super::ruts) for
+//! them. Feedback as in Mallory (Meng et al., CCS 2023) found planted bugs later, not sooner.
 
 use std::sync::Arc;
 
+use rand::Rng as _;
 use testbed::error::Error;
-use testbed::plan::Plan;
 use testbed::run::backend::Backend;
+use testbed::seed::stream;
 use testbed::spec::scenario::{ScenarioFile, ScheduledFault, Target};
 
 use super::crash_points::CrashPoints;
 use super::tally::Tally;
-use super::{Config, Control, Trial};
+use super::{Config, Control, Trial, ruts};
 use crate::pace;
 use crate::planner::Planner;
 use crate::survey::Survey;
 
-/// One in this many trials is a crash point, as long as some are left.
-const CRASH_POINT_ONE_IN: u64 = 4;
+/// One in this many trials is a crash point, as long as some are left. Most bugs of a cluster take
+/// more than one crash.
+const CRASH_POINT_ONE_IN: u64 = 3;
+const CRASH_POINT_OF_CLUSTER_ONE_IN: u64 = 5;
+
+/// Of the seeds that would probably meet a known failure, one in this many runs all the same.
+const RUT_ONE_IN: u32 = 5;
 
 /// The source of a soak's trials.
 pub(super) struct Trials<'a> {
@@ -44,7 +50,7 @@ impl<'a> Trials<'a> {
         config: &'a Config,
         tally: &mut Tally,
     ) -> Result<Self, Error> {
-        // A file may have several turns, and crash points too. It is surveyed only once.
+        // A file may have seeds and crash points. It is surveyed only once.
         let mut planners: Vec<Arc<Planner<'a>>> = Vec::new();
         for file in config.scenarios.iter().chain(&config.crash_points) {
             let known = planners.iter().find(|planner| planner.file == file).cloned();
@@ -65,7 +71,7 @@ impl<'a> Trials<'a> {
                         None => tally.expects_failover = true,
                     }
                 }
-                tally.coverage.expect(scenario);
+                tally.coverage.expect(planner, survey);
             }
             tally.failover = tally.failover.max(planner.failovers().values().max().copied());
             tally.pace = tally.pace.max(planner.pace());
@@ -97,7 +103,8 @@ impl<'a> Trials<'a> {
         for workload in workloads {
             let has_it =
                 |planner: &&Arc<Planner<'_>>| planner.file.scenario.sut.workload == *workload;
-            let find = |planner: &Arc<_>| CrashPoints::find(planner, tally.start, config);
+            let find =
+                |planner: &Arc<_>| CrashPoints::find(Arc::clone(planner), tally.start, config);
             lanes.push(Lane {
                 planners: of_seeds.iter().filter(has_it).cloned().collect(),
                 crash_points: of_points.iter().find(has_it).map(find).transpose()?,
@@ -124,18 +131,45 @@ impl<'a> Trials<'a> {
     ) -> Result<Option<Trial>, Error> {
         let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
         self.runs_left = runs_left;
-        let first = self.interrupted.pop().unwrap_or(tally.begun);
+        if let Some(number) = self.interrupted.pop() {
+            return self.begin(number, tally, control);
+        }
 
+        while let Some(trial) = self.begin(tally.begun, tally, control)? {
+            let rng = &mut stream(trial.plan.seed, "rut", 0);
+            let may_skip = !trial.intents.is_empty() && !rng.random_ratio(1, RUT_ONE_IN);
+            let Some(feature) = tally.ruts.among(ruts::features(&trial)).filter(|_| may_skip)
+            else {
+                return Ok(Some(trial));
+            };
+
+            tally.open.remove(&trial.number);
+            *tally.ruts.skipped.entry(feature).or_default() += 1;
+        }
+        Ok(None)
+    }
+
+    /// Opens the first trial from a number on.
+    fn begin(
+        &mut self,
+        first: u64,
+        tally: &mut Tally,
+        control: &dyn Control,
+    ) -> Result<Option<Trial>, Error> {
         // A lane that has run out of crash points passes its turn on.
         let lanes = self.lanes.len() as u64;
         for number in first..first + lanes {
             let lane = &mut self.lanes[(number % lanes) as usize];
-            let index = number / lanes / lane.crash_point_one_in();
-            if let Some(points) = &mut lane.crash_points {
+            let due = (number / lanes + 1) / lane.crash_point_one_in();
+            if let Some(points) = &mut lane.crash_points
+                && let Some(index) = due.checked_sub(1)
+            {
                 points.list_up_to(index, control).inspect_err(|_| self.runs_left = 0)?;
             }
             let trial = lane.trial(self.config, number / lanes, tally.start);
             tally.crash_points = self.lanes.iter().map(Lane::point_count).sum();
+            let points = self.lanes.iter().flat_map(|lane| &lane.crash_points);
+            tally.crash_kinds = points.map(CrashPoints::kinds).sum();
 
             if let Some(trial) = trial {
                 tally.begun = tally.begun.max(number + 1);
@@ -167,7 +201,11 @@ impl Lane<'_> {
     }
 
     fn crash_point_one_in(&self) -> u64 {
-        if self.planners.is_empty() { 1 } else { CRASH_POINT_ONE_IN }
+        match self.planners.first().map(|planner| planner.file.scenario.cluster.nodes) {
+            None => 1,
+            Some(1) => CRASH_POINT_ONE_IN,
+            Some(_) => CRASH_POINT_OF_CLUSTER_ONE_IN,
+        }
     }
 
     /// The trial of a number in this lane. `None` if it has only crash points, and none is left.
@@ -177,20 +215,16 @@ impl Lane<'_> {
         let one_in = self.crash_point_one_in();
         if (number + 1).is_multiple_of(one_in)
             && let Some(points) = &self.crash_points
-            && let Some((crash_point, scenario)) = points.get(number / one_in)
+            && let Some(trial) = points.trial(number / one_in)
         {
-            let seed = scenario.seed.unwrap_or(start);
-            return Some(Trial {
-                number,
-                plan: Plan::new(scenario, seed),
-                crash_point: Some(crash_point),
-            });
+            return Some(trial);
         }
 
         // The crash points so far have used neither a turn nor a seed.
         let turn = number - self.point_count().min(number / one_in);
         let planner = &planners[turn.checked_rem(planners.len() as u64)? as usize];
         let seed = start.wrapping_add(turn.wrapping_mul(*slices)).wrapping_add(*slice);
-        Some(Trial { number, plan: planner.plan(seed), crash_point: None })
+        let (plan, intents) = planner.plan_with_intents(seed);
+        Some(Trial { intents, ..Trial::new(number, plan) }.with_drawn_model())
     }
 }

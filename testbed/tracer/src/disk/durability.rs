@@ -51,7 +51,19 @@ impl Cache {
             return;
         }
 
-        let has_expired = |time: Duration| time + DIRTY_EXPIRE <= Duration::from_secs(round(now));
+        self.expire(|time| time + DIRTY_EXPIRE <= Duration::from_secs(round(now)));
+    }
+
+    /// Writes all changes back as if they were old.
+    pub(super) fn expire_all(&mut self) {
+        if !self.config.is_hermetic {
+            self.find_all_stores();
+            self.expire(|_| true);
+            self.commit_journal(self.sequence);
+        }
+    }
+
+    fn expire(&mut self, has_expired: impl Fn(Duration) -> bool) {
         self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
         self.names.commit(|entry| has_expired(entry.time));
         self.overflowed.retain(|_, time| !has_expired(*time));

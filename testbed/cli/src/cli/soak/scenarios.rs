@@ -5,18 +5,15 @@ use std::time::Duration;
 use search::fit;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{Capability, Draws, Fault, Random, Scenario, ScenarioFile};
+use testbed::spec::scenario::{Capability, Draws, Random, ScenarioFile};
 
 use super::SoakFlags;
 use crate::cli::run::agenda::adjust_rate;
 use crate::cli::selection::SelectedSystem;
 use crate::cli::{Host, default_suite};
 
-/// Turns of `random` for each turn of a scenario whose fault it does not draw.
-const TURNS_OF_RANDOM: usize = 10;
-
 /// Time without faults at the end of a run of `random`.
-const QUIET_PERIOD: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// The fields of a config with the same names.
 pub(super) struct SoakScenarios {
@@ -77,21 +74,14 @@ pub(super) fn choose(
         return Ok(SoakScenarios { scenarios, crash_points: Vec::new() });
     }
 
-    // A system may survive the loss of a disk only if nothing else fails, so `random` has none.
     let random = read("random")?;
     let random = Vec::from_iter(random.into_iter().map(with_short_quiet_period));
-    let mut scenarios = vec![random.clone(); TURNS_OF_RANDOM].concat();
-    scenarios.extend(
-        suite
-            .flat_map(read)
-            .flatten()
-            .filter(|file| replaces_data(&file.scenario) && file.scenario.untolerated().is_none()),
-    );
 
     // Crash points would test only the old version.
     let has_points = backend.capabilities().contains(&Capability::SystemCalls)
         && !random[0].scenario.upgrade().is_required();
-    Ok(SoakScenarios { scenarios, crash_points: if has_points { random } else { Vec::new() } })
+    let crash_points = if has_points { random.clone() } else { Vec::new() };
+    Ok(SoakScenarios { scenarios: random, crash_points })
 }
 
 /// Reads a scenario, applies `--faults`, and fits it to the backend.
@@ -130,13 +120,6 @@ fn with_short_quiet_period(mut file: ScenarioFile) -> ScenarioFile {
         limits.quiet_period = QUIET_PERIOD;
     }
     file
-}
-
-fn replaces_data(scenario: &Scenario) -> bool {
-    scenario.faults.iter().any(|scheduled| match &scheduled.fault {
-        Fault::Disk { fault, .. } => fault.replaces_data(),
-        _ => false,
-    })
 }
 
 fn usage(why: &str) -> Error {

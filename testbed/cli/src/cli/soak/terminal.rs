@@ -89,9 +89,7 @@ impl Control for Terminal<'_> {
 
     fn stops_shrinking(&self) -> bool {
         let end = self.flags.length.map(|length| length.0 + OVERTIME_MIN.max(length.0 / 4));
-        self.flags.no_shrink
-            || self.is_interrupted.load(Ordering::Relaxed)
-            || end.is_some_and(|end| self.elapsed() >= end)
+        self.is_interrupted.load(Ordering::Relaxed) || end.is_some_and(|end| self.elapsed() >= end)
     }
 
     fn progress(&self, tally: &Tally) {
@@ -106,6 +104,8 @@ impl Control for Terminal<'_> {
     fn found(&self, finding: &Finding) {
         self.has_found.store(true, Ordering::Relaxed);
         self.examining.fetch_add(1, Ordering::Relaxed);
+
+        self.progress.bar.set_message(format!("examining {}", finding.what));
 
         let time = FormattedDuration(self.elapsed());
         self.print(&format!(

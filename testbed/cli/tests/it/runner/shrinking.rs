@@ -173,6 +173,7 @@ fn interrupted_shrinking_returns_the_smallest_scenario_so_far() {
 
 fn config(faults: &str, out: &Path, keep: Keep, runs_max: u64) -> Config {
     Config {
+        shrink_runs: None,
         scenarios: vec![scenario(faults)],
         crash_points: Vec::new(),
         slice: (1, 2),

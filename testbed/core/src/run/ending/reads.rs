@@ -59,6 +59,37 @@ struct Agreement {
 }
 
 impl FinalPhase<'_> {
+    /// Reads an idle system before a write can set it going again. Returns whether some of its data
+    /// has stayed out of reach until our patience has ended.
+    pub(super) async fn needs_write(&self, sessions: &mut Vec<Session>) -> bool {
+        // The final reads of a queue empty it, so they cannot be repeated.
+        let workload = &self.plan.scenario.workload;
+        if !workload.ends_idle() || workload.kind.data() == Data::Nothing {
+            return false;
+        }
+
+        let wait = self.record.patience.wait();
+        let is_readable = self.read_in_rounds(sessions, &[]).await.is_ok();
+        let mut shortfall = self.shortfall.lock();
+
+        // These reads are much of the cost of a short run. With events, the checks want them later.
+        let has_events = self.plan.scenario.variant().events.is_some();
+        if is_readable
+            && shortfall.is_none()
+            && workload.kind.data() == Data::Registers
+            && !has_events
+            && !workload.kind.is_custom()
+        {
+            for session in sessions {
+                let reads = session.generator.final_reads(&[]);
+                session.verified_keys = reads.into_iter().filter_map(|read| read.key).collect();
+            }
+        }
+
+        *shortfall = shortfall.map(|_| Shortfall::Pending);
+        !is_readable || (shortfall.is_some() && wait.is_over() && self.is_worth_waiting())
+    }
+
     /// Reads all data at each node, until nothing is missing or waiting no longer helps.
     pub(super) async fn read_in_rounds(
         &self,
@@ -229,6 +260,8 @@ fn lacks_write(data: Data, events: &[Event]) -> bool {
 async fn read_all(session: &mut Session, probed: &[String], timeout: Duration) -> Answers {
     let mut answers = Vec::new();
     let mut reads = session.generator.final_reads(probed);
+    reads.retain(|read| read.key.as_ref().is_none_or(|key| !session.verified_keys.contains(key)));
+
     // A wrong node may never run out of new answers.
     let answers_max = ANSWERS_PER_OPERATION_MAX * session.operations_so_far();
     let mut known = BTreeSet::new();

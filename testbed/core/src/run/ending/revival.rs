@@ -22,7 +22,7 @@ use crate::cluster::session::Session;
 use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
 use crate::run::statistics::has_only_reads;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Fault, Scenario};
 use crate::workload::Function;
 
 /// A session gives up after this many draws in a row without a wanted function. A generator need
@@ -115,7 +115,7 @@ impl FinalPhase<'_> {
         );
 
         let has_commands =
-            self.plan.scenario.faults.iter().any(|planned| planned.fault.is_command());
+            self.plan.scenario.faults.iter().any(|planned| matches!(&planned.fault, Fault::Action(action) if action.rule.is_command() && action.rule.service.is_none()));
         let doubt = if has_failed && self.plan.scenario.workload.kind.is_custom() {
             "if it is right to refuse, say so in a reply that is ok"
         } else if duty.node.is_some() && has_commands {

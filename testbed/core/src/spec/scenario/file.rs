@@ -16,6 +16,7 @@ use crate::spec::known_failure::KnownFailure;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
 use crate::workload::limits::Limits;
+use crate::workload::load::LoadChange;
 use crate::workload::settings::{Levels, Mix, Values};
 
 /// Contents of a scenario file.
@@ -44,6 +45,9 @@ pub(super) struct File {
     pub(super) disk_model: Option<DiskModel>,
     /// What a power loss leaves of the unsynced changes.
     pub(super) crash_state: Option<CrashState>,
+    /// Whether all that the first start has written is durable when the workload begins.
+    #[serde(default)]
+    pub(super) old_disks: bool,
     /// `nodes`, the variant, and the system's parameters.
     pub(super) cluster: Option<Spanned<OrderedTable<Spanned<toml::Value>>>>,
     /// What the clients do.
@@ -85,12 +89,15 @@ pub enum Dimension {
     Nodes,
     /// The latency of stdio nodes and their services. Servers get theirs as a fault `network`.
     Latency,
-    /// The rate, the number and the deadline of the clients, as multiples of the stated ones.
+    /// The rate, the number and the deadline of the clients, as multiples of the stated ones, and
+    /// their `load`.
     Rate,
-    /// The numbers of keys and of readers, and whether requests arrive together.
+    /// The numbers of keys and of readers, the `mix`, and whether requests arrive together.
     Contention,
     /// The values, as far as the checks of the workload allow, and their size.
     Values,
+    /// The length of the run, which ends one `quiet_period` after its faults.
+    Duration,
 }
 
 /// The faults of applications.
@@ -171,6 +178,8 @@ pub(super) struct Workload {
     pub(super) skip: Option<Spanned<HumanDuration>>,
     /// Maximum rate of each client, which pauses between its operations; default 2.
     pub(super) ops_per_second: Option<Spanned<f64>>,
+    /// Changes of that rate, in the order of their times; default none.
+    pub(super) load: Option<Spanned<Vec<LoadChange>>>,
     /// Time for which a client waits for a reply; default 2 s.
     pub(super) deadline: Option<Spanned<HumanDuration>>,
     /// Time after which a command counts as hanging; default 10 minutes.

@@ -66,11 +66,17 @@ pub enum Pick {
     Leader,
     /// One of the others, in the order of their ids and counted from 0.
     Follower(u16),
+    /// The one with this place in [`Pick::FIRST`], for the whole run.
+    First(u16),
     /// Those with another role of the system file.
     Role(Name),
 }
 
 impl Pick {
+    /// The node that leads when a fault first uses one of these names, and the others by their ids.
+    pub const FIRST: [&str; 5] =
+        ["first_leader", "first_follower", "second_follower", "third_follower", "fourth_follower"];
+
     /// The roles that the hosts of a part can have.
     pub fn roles(part: &PartSection) -> Vec<Self> {
         let Some(included) = &part.included else { return Vec::new() };
@@ -100,7 +106,7 @@ impl Pick {
     /// Whether only the running system can say which hosts it is. A role may be vacant.
     #[must_use]
     pub fn is_role(self) -> bool {
-        matches!(self, Self::Leader | Self::Follower(_) | Self::Role(_))
+        matches!(self, Self::Leader | Self::Follower(_) | Self::First(_) | Self::Role(_))
     }
 
     /// Whether it is one host. A role counts as one.
@@ -114,7 +120,7 @@ impl Pick {
             Self::All => hosts,
             Self::Majority => hosts / 2 + 1,
             Self::Minority => hosts.saturating_sub(1) / 2,
-            Self::Any | Self::Node(_) | Self::Leader | Self::Follower(_) | Self::Role(_) => 1,
+            _ => 1,
         }
     }
 }
@@ -129,6 +135,7 @@ impl fmt::Display for Pick {
             Self::Node(number) => write!(f, "node({number})"),
             Self::Leader => f.write_str("leader"),
             Self::Follower(_) => f.write_str("follower"),
+            Self::First(place) => f.write_str(Self::FIRST[usize::from(*place)]),
             Self::Role(name) => f.write_str(name),
         }
     }

@@ -95,7 +95,10 @@ impl CallKind {
     #[must_use]
     pub fn of(call: Call, subject: &str) -> Self {
         let pattern = match call {
-            Call::Send => type_in_json(subject).or_else(|| first_word(subject)).unwrap_or_default(),
+            Call::Send => type_in_json(subject)
+                .or_else(|| http_request(subject))
+                .or_else(|| first_word(subject))
+                .unwrap_or_default(),
             _ => {
                 let tokens = subject.split(|letter: char| !letter.is_ascii_alphanumeric());
                 let words: Vec<&str> =
@@ -121,21 +124,40 @@ fn is_word(token: &str) -> bool {
         && !token.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The field `type` of a message in JSON. Of several, it is the outermost: the others belong to
-/// what the message carries.
+/// The usual names of the field that tells messages apart, the most telling first.
+const TYPE_FIELDS: [&str; 6] = ["type", "kind", "method", "rpc", "cmd", "op"];
+
+/// That field of a message in JSON. Of several, it is the outermost: the others belong to what the
+/// message carries.
 fn type_in_json(message: &str) -> Option<String> {
     let mut depth = 0;
-    let mut counted = 0;
-    let (start, _) = message.match_indices("\"type\"").min_by_key(|&(start, _)| {
-        let passed = &message[counted..start];
-        counted = start;
-        depth += passed.matches('{').count() as i64 - passed.matches('}').count() as i64;
-        depth
-    })?;
+    let mut offset = 0;
+    let mut fields = Vec::new();
+    for piece in message.split_inclusive(':') {
+        depth += piece.bytes().filter(|byte| *byte == b'{').count() as i64;
+        depth -= piece.bytes().filter(|byte| *byte == b'}').count() as i64;
+        offset += piece.len();
 
-    // The fourth quote closes the value.
-    let (end, _) = message[start..].match_indices('"').nth(3)?;
-    Some(regex_lite::escape(&message[start..=start + end]))
+        if let Some((_, name)) = piece.strip_suffix("\":").and_then(|rest| rest.rsplit_once('"'))
+            && let Some(rank) =
+                TYPE_FIELDS.iter().position(|usual| name.eq_ignore_ascii_case(usual))
+        {
+            fields.push((depth, rank, offset - name.len() - r#""":"#.len()));
+        }
+    }
+
+    let (_, _, start) = fields.into_iter().min()?;
+    let field = &message[start..start + message[start..].find([',', '}'])?];
+    let end = if field.ends_with(|last: char| last.is_ascii_digit()) { r"\b" } else { "" };
+    Some(regex_lite::escape(field) + end)
+}
+
+/// The method of a request in HTTP, and the first words of its path.
+fn http_request(message: &str) -> Option<String> {
+    let (method, rest) = message.split_once(' ').filter(|(method, _)| is_word(method))?;
+    let (path, _) = rest.strip_prefix('/')?.split_once([' ', '?'])?;
+    let words = Vec::from_iter(path.split(['/', '-']).filter(|token| is_word(token)).take(3));
+    Some(format!("^{method} .*{}", words.join(".*")))
 }
 
 /// The verb of a text protocol, such as `GET` or `+OK`.
@@ -160,6 +182,13 @@ mod tests {
         for (call, one, alike, other) in [
             (Call::Send, carried, r#"{"type": "append"}"#, r#"{"type": "appended"}"#),
             (Call::Send, "+OK 1\r\n", "+OK\r\n", "-ERR not OK"),
+            (Call::Send, r#"{"Kind":1,"To":2}"#, r#"{"Kind":1,"To":3}"#, r#"{"Kind":12}"#),
+            (
+                Call::Send,
+                "PUT /v1/kv/7 HTTP/1.1",
+                "PUT /v1/kv/8?a HTTP/1.1",
+                "PUT /v1/vote HTTP/1.1",
+            ),
             (Call::Sync, "wal/0001.log", "wal/00af.log", "snapshot"),
             (Call::Log, "12:00 n1 leads (term 3)", "12:01 n2 leads (term 44)", "n1 votes (term 3)"),
         ] {

@@ -95,7 +95,10 @@ impl Target {
     /// Whether the leader of the nodes must be known to resolve the target.
     #[must_use]
     pub fn needs_leader(self) -> bool {
-        matches!(self.in_full(), Self::Of(PartId::Shard(_), Pick::Leader | Pick::Follower(_)))
+        matches!(
+            self.in_full(),
+            Self::Of(PartId::Shard(_), Pick::Leader | Pick::Follower(_) | Pick::First(_))
+        )
     }
 
     /// The number of the target's shard, if it names one.
@@ -153,6 +156,9 @@ impl Target {
                     _ => format!("the replicas 0 to {}", members - 2),
                 };
                 format!("with {} {members} a shard has {replicas}", sharding.members.get_ref())
+            }
+            Self::Of(_, Pick::First(place)) if place >= members => {
+                format!("the {part} has {}", checker::text::counted(members.into(), "node"))
             }
             Self::Of(_, Pick::Minority) if members < 3 => {
                 format!("a majority of {members} is the whole {part}")
@@ -251,6 +257,7 @@ pub(super) fn allowed(system: &System) -> String {
 
     targets.push("leader, follower, majority, minority, any, node(ID), all");
     targets.extend(own_roles(system));
+    targets.extend(Pick::FIRST.iter().filter(|_| base.has_leader()));
 
     let mut of_parts = Vec::new();
     for name in base.kinds.names().map(str::to_owned).chain(base.service_names()) {
@@ -308,11 +315,13 @@ fn split_numbers(text: &str) -> Option<(&str, Vec<u16>)> {
 fn parse(system: &System, text: &str) -> Option<Target> {
     let (role, numbers) = split_numbers(text.trim())?;
 
+    let own = own_roles(system).find(|name| *name == role).map(Name::new).map(Pick::Role);
+    let first = (0..).zip(Pick::FIRST).find(|(_, name)| *name == role);
     if numbers.len() < 2
-        && let Some(role) = own_roles(system).find(|name| *name == role)
+        && let Some(pick) = own.or(first.map(|(place, _)| Pick::First(place)))
     {
         let part = numbers.first().copied().map_or(PartId::Nodes, PartId::Shard);
-        return Some(Target::Of(part, Pick::Role(Name::new(role))));
+        return Some(Target::Of(part, pick));
     }
 
     Some(match (role, numbers.as_slice()) {
@@ -422,7 +431,8 @@ mod tests {
     fn every_target_is_read_as_it_is_written() {
         let kv = kv();
         let all = "writer(0);replica(0, 1);elector(1);shard(1);majority(0);minority(1);any(0);any;\
-                   node(3);idle(2);all;coordination;clients;leader;follower;majority;minority";
+                   node(3);idle(2);all;coordination;clients;leader;follower;majority;minority;\
+                   first_leader;second_follower(1)";
         for text in all.split(';') {
             assert_eq!(Target::parse(&kv, text).unwrap().to_string(), text);
         }

@@ -72,6 +72,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         known_failures: written.known_failures,
         disk_model: written.disk_model,
         crash_state: written.crash_state,
+        old_disks: written.old_disks,
         generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },

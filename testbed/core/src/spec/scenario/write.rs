@@ -57,6 +57,9 @@ fn head(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
     if let Some(state) = scenario.crash_state {
         writeln!(text, "crash_state = \"{state}\"")?;
     }
+    if scenario.old_disks {
+        writeln!(text, "old_disks = true")?;
+    }
     if let Some(model) = scenario.disk_model {
         writeln!(text, "disk_model = \"{model}\"")?;
     }
@@ -139,6 +142,9 @@ fn workload(text: &mut String, scenario: &Scenario) -> fmt::Result {
     }
     if !workload.skip.is_zero() {
         writeln!(text, "skip = \"{}\"", HumanDuration(workload.skip))?;
+    }
+    if !workload.load.0.is_empty() {
+        writeln!(text, "load = {}", inline(&workload.load.0))?;
     }
     if workload.readers > 0 {
         writeln!(text, "readers = {}", workload.readers)?;

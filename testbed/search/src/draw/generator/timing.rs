@@ -1,9 +1,9 @@
 //! When drawn faults come.
 //!
 //! Uniform times rarely hit the few milliseconds in which a system is vulnerable. So a fault comes
-//! about one timeout after another begins or ends, which is during the recovery; or again and
-//! again; or at a system call.
+//! about one timeout after another begins or ends, which is during the recovery.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -26,24 +26,12 @@ const NEAR_MS: u64 = 200;
 /// cluster that only waits for the end of the fault passes.
 const OUTLASTING_SHARE: f64 = 0.25;
 
-/// Maximum number of faults in a burst.
-const BURST_FAULTS_MAX: u64 = 40;
-
-/// The means of the times of a burst, in timeouts of the system.
-#[derive(Clone, Copy, Debug)]
-pub struct Rhythm {
-    /// The length of each fault.
-    pub length: f64,
-    /// The time from one start to the next. The faults overlap if it is below their length.
-    pub period: f64,
-}
-
 /// Whether a fault can fire in a healthy cluster without waiting for anything but its time.
 pub(crate) fn is_certain(scheduled: &ScheduledFault) -> bool {
     let fault = &scheduled.fault;
     let always_exists = fault.targets().contains(&Target::nodes(Pick::Role(LEADER_OR_ANY)).into());
     scheduled.point.is_none()
-        && !matches!(fault, Fault::Disk { .. } | Fault::Connections(..))
+        && !matches!(fault, Fault::Disk { .. } | Fault::Connections(..) | Fault::Action(_))
         && (always_exists || finds_targets(fault, true))
 }
 
@@ -92,7 +80,8 @@ impl Generator<'_> {
         if trigger.is_some() || !finds_targets(&fault, self.has_sure_leaders) {
             let lasts = lasts.min(self.latest_ms - at - age - 1);
             let start = trigger.unwrap_or(Start::At(Duration::from_millis(at)));
-            return ScheduledFault { start, ..self.waiting(fault, at, self.latest_ms, lasts) };
+            let by = self.latest_ms - if fault.is_instantaneous() { 0 } else { lasts };
+            return ScheduledFault { start, ..waiting(fault, at..by, lasts) };
         }
 
         let until = (at + lasts).min(self.latest_ms);
@@ -105,52 +94,6 @@ impl Generator<'_> {
             scheduled.start_by = None;
         }
         scheduled
-    }
-
-    /// A fault that may fire from `at` until `by`, as long as it then ends in time.
-    fn waiting(&self, fault: Fault, at: u64, by: u64, lasts: u64) -> ScheduledFault {
-        if fault.is_instantaneous() {
-            return between(fault, at, by.min(self.latest_ms));
-        }
-        let end = End::For(Duration::from_millis(lasts));
-        ScheduledFault { end, ..between(fault, at, by.min(self.latest_ms - lasts)) }
-    }
-
-    /// The same fault again and again, each time with new holders of its roles. Each may wait for
-    /// them, or for a point, until the next is due.
-    pub fn burst(&mut self, fault: &Fault, rhythm: Rhythm) -> Vec<ScheduledFault> {
-        // A long timeout is shortened, so that several faults fit into the run.
-        let span = self.latest_ms - self.earliest_ms;
-        let timeout = self.timeout().min(span / 5) as f64;
-
-        let mut at = self.earliest_ms + self.rng.random_range(0..=timeout as u64);
-        let mut faults = Vec::new();
-        for _ in 0..self.burst_size(fault) {
-            let unit = timeout * self.rng.random_range(0.6..1.4);
-            let lasts = (rhythm.length * unit).ceil() as u64;
-            let next = at + (rhythm.period * unit).ceil() as u64;
-            if at + lasts >= self.latest_ms {
-                break;
-            }
-
-            faults.push(self.waiting(fault.clone(), at, next, lasts));
-            at = next;
-        }
-        faults
-    }
-
-    /// Maximum number of repetitions of a fault. It is lower if each one restarts nodes.
-    fn burst_size(&self, fault: &Fault) -> u64 {
-        use FaultKind::{Disk, Kill, PowerLoss, Restart, Stop};
-
-        if !matches!(fault.kind(), Kill | Restart | PowerLoss | Stop | Disk) {
-            return BURST_FAULTS_MAX;
-        }
-
-        let nodes = u64::from(self.scenario.cluster.nodes);
-        let most = self.bearable.starts;
-        let is_single = fault.targets().iter().all(|group| group.0.iter().all(Target::is_single));
-        if is_single { most } else { most.div_ceil(nodes) }
     }
 
     /// A time at which the cluster reacts to the start or the end of an earlier fault: at once, or
@@ -173,7 +116,7 @@ impl Generator<'_> {
     }
 
     /// One of the timeouts, in milliseconds.
-    fn timeout(&mut self) -> u64 {
+    pub(crate) fn timeout(&mut self) -> u64 {
         millis(*self.timeouts.choose(self.rng).expect("a system has a timeout"))
     }
 
@@ -183,6 +126,29 @@ impl Generator<'_> {
         let factor = self.one_of(factors);
         Duration::from_millis((timeout_ms * factor).ceil() as u64)
     }
+}
+
+/// Some faults by their times, each once. A file with two equal faults is refused.
+pub(crate) fn in_order<'a>(
+    faults: impl IntoIterator<Item = &'a ScheduledFault>,
+) -> Vec<ScheduledFault> {
+    let mut distinct = Vec::new();
+    for fault in faults {
+        if !distinct.contains(fault) {
+            distinct.push(fault.clone());
+        }
+    }
+    distinct.sort_by_key(ScheduledFault::due);
+    distinct
+}
+
+/// A fault that may begin within some milliseconds, and then lasts this long.
+pub(crate) fn waiting(fault: Fault, start: Range<u64>, lasts_ms: u64) -> ScheduledFault {
+    let mut scheduled = between(fault, start.start, start.end);
+    if !scheduled.fault.is_instantaneous() {
+        scheduled.end = End::For(Duration::from_millis(lasts_ms));
+    }
+    scheduled
 }
 
 /// [`ScheduledFault::within`], for times in milliseconds.

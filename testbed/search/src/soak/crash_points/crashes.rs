@@ -8,10 +8,13 @@ use std::time::Duration;
 use testbed::cluster::calls::CallRecord;
 use testbed::spec::scenario::{Call, CrashState, Scenario, ScheduledFault, Side, Start};
 use testbed::spec::system::DiskModel;
+use testbed::units::millis;
 
 use super::steps::Step;
+use crate::draw::episode::State;
 use crate::draw::partial_states;
 use crate::draw::points::{PointFault, PointGenerator, Strike};
+use crate::soak::stricter;
 
 /// Time before the end of the workload at which a crash of the start-up is repeated.
 const REPEATED_BEFORE_END: Duration = Duration::from_millis(10);
@@ -25,7 +28,9 @@ pub(super) enum Stage {
     Workload,
     /// The start after an earlier crash.
     Recovery,
-    /// What only the long run reaches, such as a compaction.
+    /// A state such as catching up, or an action.
+    In(State),
+    /// What only the long run reaches, such as a periodic snapshot.
     Rare,
 }
 
@@ -33,7 +38,9 @@ pub(super) enum Stage {
 pub(super) struct Crash {
     strike: Strike,
     /// What a power loss leaves, if that differs from the scenario.
-    state: Option<CrashState>,
+    pub(super) state: Option<CrashState>,
+    /// Whether it is meant for a stricter disk model than the chosen one.
+    pub(super) is_strict: bool,
     stage: Stage,
     pub(super) call: CallRecord,
 }
@@ -49,10 +56,18 @@ pub(super) fn at(
     let power_loss = crash(Side::After, PointFault::PowerLoss);
 
     // A state applies to all power losses of a run, so another one would change a recovery.
-    let chooses_state =
-        stage != Stage::Recovery && base.crash_state.is_none() && power_loss.is_some();
+    let has_cut_power = matches!(stage, Stage::In(_))
+        && base.faults.iter().any(|earlier| earlier.fault.cuts_power());
+    let chooses_state = stage != Stage::Recovery
+        && !has_cut_power
+        && base.crash_state.is_none()
+        && power_loss.is_some();
 
     let mut crashes = vec![power_loss, crash(Side::After, PointFault::Kill)];
+    if matches!(stage, Stage::In(_)) && !step.is_on_file() {
+        crashes.reverse(); // The peer must stay, with what it believes about the sender.
+    }
+
     if chooses_state {
         // Well-known engines rely on the write that creates their file to be atomic. To tear it
         // is left to the stricter models, so that it does not hide their other failures.
@@ -69,6 +84,19 @@ pub(super) fn at(
         }
     } else if step.can_tear() && stage != Stage::StartUp {
         crashes.push(crash(Side::Before, PointFault::TornWrite));
+    }
+
+    if chooses_state && stricter::is_possible(base) {
+        let strict = |side, state| {
+            Some(Crash { is_strict: true, ..crash(side, PointFault::PowerLoss)?.leaving(state) })
+        };
+        crashes.push(strict(Side::After, CrashState::Nothing));
+        if base.disk_model() == DiskModel::Journaled {
+            let torn = (stage == Stage::StartUp).then_some(CrashState::Torn);
+            for state in torn.into_iter().chain([CrashState::Sizes]) {
+                crashes.push(telling_side(step, state).and_then(|side| strict(side, state)));
+            }
+        }
     }
 
     crashes.push(crash(Side::Before, PointFault::PowerLoss));
@@ -97,7 +125,7 @@ impl Crash {
         points: &PointGenerator,
     ) -> Option<Self> {
         let strike = points.strike(fault, step.point(side))?;
-        Some(Self { strike, state: None, stage, call: step.made.clone() })
+        Some(Self { strike, state: None, is_strict: false, stage, call: step.made.clone() })
     }
 
     pub(super) fn leaving(self, state: CrashState) -> Self {
@@ -113,6 +141,11 @@ impl Crash {
             scenario.workload.duration = Duration::from_secs(self.call.time.as_secs() + 1);
         }
 
+        // A later write, or the snapshot that it leads to, could repair the host.
+        if let Stage::In(_) = self.stage {
+            scenario.workload.load.set(Duration::from_millis(millis(self.call.time) + 10), 0.0);
+        }
+
         // The crash may leave the other faults without a target.
         let duration = scenario.workload.duration;
         for fault in &mut scenario.faults {
@@ -123,6 +156,7 @@ impl Crash {
             // A server may run on half-made files, and be unable to read them at its next start.
             let at = duration.saturating_sub(REPEATED_BEFORE_END);
             scenario.faults.push(ScheduledFault::within(self.strike.fault.clone(), at, duration));
+            scenario.old_disks = false;
             Start::StartUp
         } else {
             Start::At(Duration::ZERO)

@@ -1,6 +1,8 @@
-//! The runs that list crash points: a short one, some with a recovery, and a long one.
+//! The runs that list crash points: a short one, one for each state, some with a recovery, and a
+//! long one.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +15,9 @@ use testbed::workload::settings::Setting;
 
 use super::crashes::{Crash, Stage};
 use super::steps::Step;
-use crate::draw::partial_states;
+use crate::draw::episode::{State, Subject};
 use crate::draw::points::{PointFault, PointGenerator};
+use crate::draw::{partial_states, rehearsal};
 use crate::pace;
 use crate::planner::Planner;
 use crate::victims;
@@ -39,17 +42,70 @@ const INTERRUPTED_FILES_MAX: usize = 3;
 const LONG_LENGTH: Duration = Duration::from_secs(35);
 const LONG_OPERATIONS: f64 = 3_000.0;
 
+/// What a further run is made for.
+pub(super) enum Listing {
+    /// The steps of a state, in which the nodes are at this time.
+    State(State, Range<Duration>),
+    /// Those of this host after the last fault.
+    Recovery(Endpoint),
+    /// Those that take long to come.
+    Long,
+}
+
+/// The runs that follow the short one, which has these steps. The most telling come first.
+pub(super) fn further(
+    planner: &Planner<'_>,
+    short: &Scenario,
+    steps: &[Step],
+    points: &PointGenerator,
+    seed: u64,
+) -> Vec<(Listing, Scenario)> {
+    // A scenario with faults and operations of its own says itself how far to go.
+    let mut recoveries = recoveries(short, steps, points);
+    let Some(survey) = planner.survey() else { return recoveries };
+
+    let mut calm = without_verdict_on_progress(planner.file.scenario.clone());
+    calm.title.clone_from(&short.title);
+    calm.old_disks = true;
+    let possible = State::possible(&Subject::new(&calm, &planner.repertoire, survey, Target::ALL));
+
+    let mut states = vec![State::CatchingUp];
+    states.extend(survey.compacts_after.map(|_| State::Compaction));
+    states.extend(possible.iter().filter(|state| matches!(state, State::Action(_))));
+    states.push(State::Failover);
+
+    let pace = planner.pace();
+    let mut runs = Vec::new();
+    for state in states.into_iter().filter(|state| possible.contains(state)) {
+        let (run, time) = rehearsal(calm.clone(), &planner.repertoire, survey, state, seed);
+        runs.push((
+            Listing::State(state, time.start * pace..time.end * pace),
+            pace::stretched(run, pace),
+        ));
+    }
+
+    // The later recoveries are mostly like the first, and the long run is costly for a cluster.
+    runs.extend(recoveries.drain(..recoveries.len().min(1)));
+    let long_at = runs.len() + if short.cluster.nodes > 1 { recoveries.len() } else { 0 };
+    runs.extend(recoveries);
+    runs.insert(long_at, (Listing::Long, long(short)));
+    runs
+}
+
 /// The run in which every call gets crashes.
 pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -> Scenario {
-    let mut base = match planner.survey() {
+    let base = match planner.survey() {
         Some(survey) => {
             let short = without_random(&planner.file.scenario, points, survey.warm_up + LENGTH);
             pace::stretched(short, planner.pace())
         }
         None => Arc::unwrap_or_clone(planner.plan(seed).scenario),
     };
+    without_verdict_on_progress(base)
+}
 
-    // The first points come before any operation has succeeded.
+/// The first points come before any operation has succeeded.
+fn without_verdict_on_progress(mut base: Scenario) -> Scenario {
     base.workload.stated_min_ok = Some(0);
     base.expect.entry(base.variant).or_default().insert(PROGRESS, Expectation::Any);
     base
@@ -59,6 +115,7 @@ pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -
 fn without_random(scenario: &Scenario, points: &PointGenerator, duration: Duration) -> Scenario {
     let mut short = scenario.clone();
     short.title = "a crash at one system call".to_owned();
+    short.old_disks = true;
     short.workload.duration = duration;
     if short.workload.kind.obeys(Setting::Keys, &short.client_capabilities()) {
         short.workload.keys = 3;
@@ -75,7 +132,7 @@ fn without_random(scenario: &Scenario, points: &PointGenerator, duration: Durati
 }
 
 /// The run that reaches rare steps.
-pub(super) fn long(short: &Scenario) -> Scenario {
+fn long(short: &Scenario) -> Scenario {
     let mut long = Scenario { faults: Vec::new(), ..short.clone() };
     let workload = &mut long.workload;
     workload.duration = LONG_LENGTH * workload.pace;
@@ -85,11 +142,11 @@ pub(super) fn long(short: &Scenario) -> Scenario {
 
 /// Runs whose last fault is a brief crash at one of the short run's steps, each with the host that
 /// has to recover from it.
-pub(super) fn recoveries(
+fn recoveries(
     short: &Scenario,
     steps: &[Step],
     points: &PointGenerator,
-) -> Vec<(Endpoint, Scenario)> {
+) -> Vec<(Listing, Scenario)> {
     let mut longer = short.clone();
     longer.workload.duration += RECOVERY_LENGTH * short.workload.pace;
 
@@ -98,7 +155,7 @@ pub(super) fn recoveries(
         for crash in first_crashes(short, &interrupted(steps, peers), points) {
             let mut run = crash.added_to(&longer);
             run.faults.last_mut().expect("it is the crash").end = End::For(DOWNTIME);
-            runs.push((crash.call.host, run));
+            runs.push((Listing::Recovery(crash.call.host), run));
         }
     }
     runs

@@ -15,6 +15,9 @@ const REPETITIONS: usize = 2;
 /// Number of the calls on files after an unusual one that count as part of the same work.
 const FOLLOWERS: usize = 3;
 
+/// Number of the messages without a kind that get crashes, for each host in a state.
+const OPAQUE_MESSAGES: usize = 8;
+
 /// A call with its place in the run.
 #[derive(Clone)]
 pub(super) struct Step {
@@ -92,7 +95,7 @@ pub(super) fn of_start_up(calls: &Calls) -> Vec<Step> {
 
 /// Of the steps of a host since its restart: those before it speaks, the first few calls on files
 /// after that, and the unusual ones, since a recovery may go on in the background.
-pub(super) fn of_recovery(mut steps: Vec<Step>, known: &BTreeSet<&Signature>) -> Vec<Step> {
+pub(super) fn of_recovery(mut steps: Vec<Step>, known: &BTreeSet<Signature>) -> Vec<Step> {
     let silent = steps.iter().take_while(|step| step.is_on_file()).count();
     steps.retain(Step::is_on_file);
 
@@ -100,14 +103,30 @@ pub(super) fn of_recovery(mut steps: Vec<Step>, known: &BTreeSet<&Signature>) ->
     [without_repetitions(steps), unusual(later, known)].concat()
 }
 
+/// Of the steps in a state: the unusual calls on files, and some messages of each unusual kind.
+/// Those of a binary protocol all look the same, so the first of each host count, too.
+pub(super) fn of_state(steps: Vec<Step>, known: &BTreeSet<Signature>) -> Vec<Step> {
+    let (on_files, sends): (Vec<_>, Vec<_>) = steps.into_iter().partition(Step::is_on_file);
+    let (mut opaque, mut named): (Vec<_>, Vec<_>) =
+        sends.into_iter().partition(|step| step.made.kind.pattern.is_empty());
+    named.retain(|step| !known.contains(&step.signature));
+
+    let mut counts = BTreeMap::new();
+    opaque.retain(|step| {
+        *counts.entry(step.made.host).and_modify(|count| *count += 1).or_insert(1)
+            <= OPAQUE_MESSAGES
+    });
+    [unusual(on_files, known), without_repetitions(named), opaque].concat()
+}
+
 /// The unusual steps of a long run, and its last one, after which a restart has most to read.
-pub(super) fn rare(mut steps: Vec<Step>, known: &BTreeSet<&Signature>) -> Vec<Step> {
+pub(super) fn rare(mut steps: Vec<Step>, known: &BTreeSet<Signature>) -> Vec<Step> {
     let last = steps.pop();
     unusual(steps, known).into_iter().chain(last).collect()
 }
 
 /// The first calls on files of each signature that is not `known`, and those that follow them.
-fn unusual(mut steps: Vec<Step>, known: &BTreeSet<&Signature>) -> Vec<Step> {
+fn unusual(mut steps: Vec<Step>, known: &BTreeSet<Signature>) -> Vec<Step> {
     let mut counts = BTreeMap::new();
     let mut wanted_of_host = BTreeMap::new();
 

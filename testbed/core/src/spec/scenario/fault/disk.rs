@@ -184,6 +184,13 @@ impl DiskFault {
         }
     }
 
+    /// Whether synced data is lost, which no system survives on several nodes at once.
+    #[must_use]
+    pub fn destroys_data(self) -> bool {
+        self.replaces_data()
+            || matches!(self, Self::LostWrites | Self::BitFlip(_) | Self::BitFlipIn(_))
+    }
+
     /// Whether the node loses synced data and must restore it from its peers.
     #[must_use]
     pub fn replaces_data(self) -> bool {

@@ -23,7 +23,7 @@ pub(super) struct DiskRow {
     pub(super) fault: DiskFault,
     pub(super) needs: &'static [Need],
     pub(super) tolerated: Tolerated,
-    /// Whether `random` draws it. Two faults that destroy synced data may lose data in any system.
+    /// Whether `random` draws it. Only a user can say in which files a bit may flip.
     pub(super) is_drawn: bool,
 }
 

@@ -157,7 +157,7 @@ pub(super) const DISK_FAULTS: &[DiskRow] = &[
         fault: DiskFault::LostWrites,
         needs: &[FAILING_DISK],
         tolerated: Tolerated::IfListed,
-        is_drawn: false,
+        is_drawn: true,
     },
     DiskRow {
         fault: DiskFault::BitFlip(BitFlipTarget::Sealed),
@@ -169,13 +169,13 @@ pub(super) const DISK_FAULTS: &[DiskRow] = &[
         fault: DiskFault::Replaced,
         needs: &[Capability::DataDirectories.or(USE_LOCAL)],
         tolerated: Tolerated::IfListed,
-        is_drawn: false,
+        is_drawn: true,
     },
     DiskRow {
         fault: DiskFault::OldCopy(COPY_AGE),
         needs: &[Capability::DataDirectories.or(USE_LOCAL)],
         tolerated: Tolerated::IfListed,
-        is_drawn: false,
+        is_drawn: true,
     },
     DiskRow {
         fault: DiskFault::LowSpace,

@@ -26,7 +26,7 @@ pub(super) fn operations_max(workload: &WorkloadSettings, what: CountUnit) -> u6
     }
 
     let clients = f64::from(workload.clients);
-    let each = workload.ops_per_second * workload.duration.as_secs_f64();
+    let each = workload.ops_per_second * workload.load.client_time(workload.duration).as_secs_f64();
     let slack = 10.0;
     (clients * (2.0 * each + slack)) as u64
 }

@@ -26,6 +26,7 @@ pub(super) fn check_alone(written: &file::Workload) -> Located<()> {
         ("levels", written.levels.as_ref().map(Spanned::span)),
         ("together", written.together.as_ref().map(Spanned::span)),
         ("ops_per_second", written.ops_per_second.as_ref().map(Spanned::span)),
+        ("load", written.load.as_ref().map(Spanned::span)),
     ];
     for (field, span) in beside {
         if let Some(span) = span {

@@ -13,6 +13,7 @@ use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
 use crate::spec::scenario::{CountUnit, Scenario, Transport, file};
 use crate::spec::system::{Builtin, Client, text};
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::load::{FACTOR_MAX, Load, LoadChange};
 use crate::workload::settings::{
     CONVERGENCE, ClientCapabilities, Levels, Mix, PACE_MAX, Setting, USUAL_RECOVERY, Values,
     WorkloadSettings,
@@ -219,6 +220,7 @@ fn refuse_other_settings(
             "max_writes_per_key",
             take_unless(obeys(Setting::WritesPerKey), &mut written.max_writes_per_key),
         ),
+        ("load", take_unless(kind.command().is_none(), &mut written.load)),
         ("timeout", take_unless(kind.command().is_some(), &mut written.timeout)),
         ("values", take_unless(has_values, &mut written.values)),
         ("convergence", take_unless(kind.is_eventual(), &mut written.convergence)),
@@ -292,6 +294,7 @@ fn settings(
         skip: time_in(&written.skip, "skip", Duration::ZERO..=HOUR)?.unwrap_or(default.skip),
         ops_per_second: number_in(&written.ops_per_second, "ops_per_second", 0.0001..=10_000.0)?
             .unwrap_or(default.ops_per_second),
+        load: written.load.as_ref().map_or(Ok(Load::default()), load)?,
         deadline,
         timeout: time_in(&written.timeout, "timeout", MILLISECOND..=Duration::MAX)?,
 
@@ -383,6 +386,24 @@ fn default_mix(client: &Client, kind: &WorkloadKind) -> Mix {
     Mix { get: 50, set: 40, delete, cas, scan: 0 }
 }
 
+fn load(written: &Spanned<Vec<LoadChange>>) -> Located<Load> {
+    let changes = written.get_ref();
+    if !changes.is_sorted_by(|one, next| one.at < next.at) {
+        return Err(contradiction(written, "load", "needs times that increase; sort its entries"));
+    }
+
+    for LoadChange { at, factor } in changes {
+        if at.0 > HOUR {
+            return Err((written.span(), Problem::range("at", at, "at most 1h")));
+        }
+        if !(0.0..=FACTOR_MAX).contains(factor) {
+            let problem = Problem::range("factor", factor, format!("0 to {FACTOR_MAX}"));
+            return Err((written.span(), problem));
+        }
+    }
+    Ok(Load(changes.clone()))
+}
+
 fn levels(written: &Spanned<Levels>, client: &Client) -> Located<Levels> {
     if client.levels.is_none() {
         let why = "do not apply: the system's client has no read levels; remove them";
@@ -443,6 +464,7 @@ impl WorkloadSettings {
             min_duration: None,
             skip: Duration::ZERO,
             ops_per_second: 2.0,
+            load: Load::default(),
             deadline: Duration::from_secs(2),
             timeout: None,
             stated_min_ok: Some(0),
