@@ -133,5 +133,6 @@ fn failure_that_needs_no_stricter_model_counts() {
 
     let ended = site.line("soak x.toml --runs 60 --fail-fast --shrink 0 --start 1 -w set --bin ./journal.py -- no-sync");
     ended.fails(&["no_lost_write"], &[]);
-    site.line(ended.after("replay: ")).fails(&["no_lost_write"], &[]);
+    let replay = ended.after("test a fix: ").replacen(" run ", " replay ", 1);
+    site.line(&replay).fails(&["no_lost_write"], &[]);
 }

@@ -126,12 +126,12 @@ fn service_that_does_not_come_back_fails_the_run() {
 fn soak_finds_a_service_that_saves_nothing_and_spares_a_durable_one() {
     let soak = "soak -s mini.toml --start 1 --jobs 1 --fail-fast --runs";
     site(&[])
-        .line(&format!("{soak} 1"))
+        .line(&format!("{soak} 12"))
         .fails(&["no_lost_write"], &["FAILURE 1", "shrunk to", "db "]);
     site(&[UNSYNCED])
         .line(&format!("{soak} 20 --crash-points"))
         .fails(&["no_lost_write"], &["db loses power"]);
-    site(&[DURABLE]).line(&format!("{soak} 6")).assert(0, &[]);
+    site(&[DURABLE]).line(&format!("{soak} 8")).assert(0, &[]);
 }
 
 /// The names of the faults that hit the service in some seeds of a scenario.

@@ -20,7 +20,6 @@ use crate::victims;
 
 /// The part of a tally from which the summary says so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Coverage {
     /// Number of the runs with a strike in each state that can be drawn.
     states: BTreeMap<String, u64>,

@@ -137,7 +137,8 @@ impl<'a> Trials<'a> {
 
         while let Some(trial) = self.begin(tally.begun, tally, control)? {
             let rng = &mut stream(trial.plan.seed, "rut", 0);
-            let may_skip = !trial.intents.is_empty() && !rng.random_ratio(1, RUT_ONE_IN);
+            let is_drawn = trial.crash_point.is_none() && trial.plan.scenario.generated.contains(0);
+            let may_skip = is_drawn && !rng.random_ratio(1, RUT_ONE_IN);
             let Some(feature) = tally.ruts.among(ruts::features(&trial)).filter(|_| may_skip)
             else {
                 return Ok(Some(trial));

@@ -274,7 +274,10 @@ impl Composer<'_, '_> {
         let achieved = survey.throughput.unwrap_or(SURGE_RATE / 2.0).max(10.0);
         let needed_ms = operations / achieved * 1_000.0;
         let length_ms = (needed_ms as u64).clamp(SECOND_MS / 2, SURGE_MAX_MS);
-        self.set_rate(at_ms..at_ms + length_ms, SURGE_RATE * needed_ms / length_ms as f64);
+
+        // The survey may have met a system that took few writes without its victim.
+        let attempts = operations * (SURGE_RATE / achieved).min(3.0);
+        self.set_rate(at_ms..at_ms + length_ms, attempts * 1_000.0 / length_ms as f64);
         length_ms
     }
 
