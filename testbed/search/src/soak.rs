@@ -44,7 +44,6 @@ use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::ScenarioFile;
 
-use self::crash_points::CrashPoint;
 pub use self::dir::{open, resume, tallies};
 pub use self::findings::Keep;
 use self::findings::Triage;
@@ -117,6 +116,14 @@ struct Trial {
     intents: Vec<Intent>,
     /// Its crash point, if it has one. All of these share a seed.
     crash_point: Option<CrashPoint>,
+}
+
+/// The crash point of a trial.
+#[derive(Clone, Copy)]
+struct CrashPoint {
+    /// Its number among those of all slices.
+    number: u64,
+    is_first_of_kind: bool,
 }
 
 impl Trial {

@@ -9,7 +9,8 @@ use testbed::seed::stream;
 /// The card of a seed.
 pub(crate) struct Card<T> {
     pub(crate) choice: T,
-    /// Counts the cards of this choice over all seeds. It is the seed for a deck that only they use.
+    /// Counts the cards of this choice over all seeds. It is the seed for a deck that only they
+    /// use.
     pub(crate) turn: u64,
 }
 

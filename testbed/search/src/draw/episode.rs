@@ -200,7 +200,7 @@ impl<'a, 'g> Composer<'a, 'g> {
 
         let lead_in_ms = generator.rng.random_range(700..=1_200);
         let mut composer = Self {
-            cast: Cast::draw(generator, subject, recipe.state),
+            cast: Cast::draw(generator, subject, recipe.state == State::Failover),
             habits: generator.rng.random(),
             timeout_ms: fitting(generator.timeout() * tempo),
             failover_ms: fitting(longest_ms.max(SECOND_MS / 2) * tempo),

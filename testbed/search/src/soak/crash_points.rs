@@ -33,7 +33,7 @@ use testbed::spec::scenario::{Call, Scenario, Target};
 use self::crashes::{Crash, Stage};
 use self::runs::Listing;
 use self::steps::{Signature, Step};
-use super::{Config, Control, Trial, check_works};
+use super::{Config, Control, CrashPoint, Trial, check_works};
 use crate::draw::points::PointGenerator;
 use crate::planner::Planner;
 use crate::survey::Survey;
@@ -58,14 +58,6 @@ pub(super) struct CrashPoints<'a> {
     waiting: Vec<Entry>,
     /// Number of the steps so far of each kind. Several recoveries may be alike.
     repetitions: BTreeMap<(Stage, Signature), usize>,
-}
-
-/// The crash point of a trial.
-#[derive(Clone, Copy)]
-pub(super) struct CrashPoint {
-    /// Its number among those of all slices.
-    pub(super) number: u64,
-    pub(super) is_first_of_kind: bool,
 }
 
 /// One crash point.

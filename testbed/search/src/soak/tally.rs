@@ -19,10 +19,9 @@ use testbed::spec::scenario::{Call, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
 
-use super::Trial;
 use super::coverage::Coverage;
-use super::crash_points::CrashPoint;
 use super::ruts::Ruts;
+use super::{CrashPoint, Trial};
 
 /// The results of a soak so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

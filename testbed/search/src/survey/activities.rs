@@ -1,6 +1,8 @@
 //! The rare activities of a system, and the calls by which each is known.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
 
 use checker::NodeEvent;
 use serde::{Deserialize, Serialize};
@@ -9,8 +11,6 @@ use testbed::cluster::calls::CallRecord;
 use testbed::fault_event::FaultEvent;
 use testbed::name::Name;
 use testbed::spec::scenario::{Call, CallKind};
-
-use super::tour::Stop;
 
 /// A call on a file that comes more often, in operations, is part of ordinary writes.
 const COMPACTION_PERIOD_MIN: u32 = 8;
@@ -41,6 +41,14 @@ pub struct Landmark {
     pub count: u32,
     /// Whether a node that was catching up has made one.
     pub is_of_victim: bool,
+}
+
+/// The time of one activity in a tour.
+pub(super) struct Stop {
+    pub(super) activity: Activity,
+    pub(super) time: Range<Duration>,
+    /// The index of the last fault so far.
+    pub(super) fault: Option<usize>,
 }
 
 /// Sorts the unusual calls of a tour by their activities and kinds.

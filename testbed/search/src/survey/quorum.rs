@@ -1,8 +1,8 @@
 //! Finds out whether any majority of the nodes can go on.
 //!
 //! Raft can, whatever those nodes have missed. Other designs drop a silent node from their view, as
-//! Kafka and Galera do, and can lose another one only once it has joined again. Both are correct, so
-//! only the first kind may be asked to survive a loss right after other faults.
+//! Kafka and Galera do, and can lose another one only once it has joined again. Both are correct,
+//! so only the first kind may be asked to survive a loss right after other faults.
 
 use std::time::Duration;
 

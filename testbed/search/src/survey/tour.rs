@@ -7,7 +7,8 @@ use testbed::spec::scenario::{
     Action, Dimension, Fault, FaultKind, Pick, Scenario, ScheduledFault, Target,
 };
 
-use super::{Activity, CALM, STEPS, SURGE_RATE, TIMEOUT_MIN, load_factor};
+use super::activities::{Activity, Stop};
+use super::{CALM, STEPS, SURGE_RATE, TIMEOUT_MIN, load_factor};
 use crate::pace::{DEADLINE, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
@@ -27,14 +28,6 @@ pub(super) struct Tour {
     /// The times of the highest load, and of none.
     pub(super) surge: Range<Duration>,
     pub(super) idle: Range<Duration>,
-}
-
-/// The time of one activity.
-pub(super) struct Stop {
-    pub(super) activity: Activity,
-    pub(super) time: Range<Duration>,
-    /// The index of the last fault so far.
-    pub(super) fault: Option<usize>,
 }
 
 impl Tour {

@@ -1,4 +1,5 @@
-//! Faults beside an episode. Most last throughout, and widen the windows that a strike or a race must hit.
+//! Faults beside an episode. Most last throughout, and widen the windows that a strike or a race
+//! must hit.
 
 use std::time::Duration;
 

@@ -5,7 +5,6 @@ use testbed::spec::scenario::{
     Capability, Dimension, DiskFault, FaultKind, Pick, Scenario, Target,
 };
 
-use super::State;
 use crate::draw::generator::Generator;
 use crate::repertoire::Repertoire;
 use crate::survey::Survey;
@@ -137,7 +136,11 @@ pub(super) struct Cast {
 }
 
 impl Cast {
-    pub(super) fn draw(generator: &mut Generator<'_>, subject: &Subject<'_>, state: State) -> Self {
+    pub(super) fn draw(
+        generator: &mut Generator<'_>,
+        subject: &Subject<'_>,
+        prefers_leader: bool,
+    ) -> Self {
         if !subject.hosts.is_node() {
             let any = Target::ANY;
             return Self { victim: any, others: Vec::new(), first_leader: any, leader: any };
@@ -161,7 +164,7 @@ impl Cast {
 
         let leader = generator.translate(Target::shard(shard, Pick::Leader));
         let first_leader = if has_roles { members[0] } else { leader };
-        let is_deposed = has_roles && state == State::Failover && generator.rng.random();
+        let is_deposed = has_roles && prefers_leader && generator.rng.random();
         let place = if is_deposed { 0 } else { generator.rng.random_range(0..members.len()) };
         let victim = members.remove(place);
         Self { victim, others: members, first_leader, leader }
