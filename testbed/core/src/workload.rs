@@ -426,7 +426,8 @@ impl WorkloadKind {
     }
 
     /// Whether its bugs show only if operations overlap.
-    pub(crate) fn needs_overlap(&self) -> bool {
+    #[must_use]
+    pub fn needs_overlap(&self) -> bool {
         self.definition().is_some_and(Definition::needs_overlap)
     }
 

@@ -168,7 +168,7 @@ fn correct_programs_pass_and_the_summary_says_what_was_tested() {
 fn finds_most_of_a_sample_of_the_benchmark() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../search/benchmark/measure.py");
     let bugs =
-        "pre-vote restore-keeps transfer-never installed-snapshot commits-unmatched appends-after";
+        "pre-vote restore-keeps transfer-never installed-snapshot commits-unmatched reads-before";
     let bugs = bugs.replace(' ', " known/raft/");
 
     // Tests have a slower build than the benchmark.

@@ -158,6 +158,8 @@ fn contention(scenario: &mut Scenario, traffic: Traffic, rng: &mut StdRng) {
 
     if obeys(scenario, Setting::Keys) {
         let counts = match traffic {
+            // Most anomalies of transactions take two keys, and many conflicts.
+            _ if scenario.workload.kind.needs_overlap() => &[2, 3, 3, 5],
             Traffic::Contended => &[1, 1, 2, 3],
             Traffic::Sparse => &[1, 2, 4, 8],
             Traffic::Spread | Traffic::Filling => &[3, 8, 8, 16],

@@ -122,6 +122,7 @@ impl State {
             Self::LostData => 2 * u64::from(!subject.data_losses.is_empty()),
             _ if subject.kinds.is_empty() => 0,
             Self::Serving => 3 + u64::from(!subject.is_replicated()),
+            Self::Contention if subject.needs_overlap => 10,
             Self::Contention => on_its_own,
             Self::Idle => subject.varies_load.into(),
             Self::Compaction if !subject.varies_load => 0,

@@ -25,6 +25,8 @@ pub(crate) struct Subject<'a> {
     pub(super) members: u64,
     pub(super) knows_leaders: bool,
     pub(super) is_of_application: bool,
+    /// Whether the workload looks for anomalies of concurrent transactions.
+    pub(super) needs_overlap: bool,
     /// Whether nodes may be lost for good.
     pub(super) may_lose: bool,
     pub(super) varies_load: bool,
@@ -46,6 +48,7 @@ impl<'a> Subject<'a> {
             members: scenario.topology().members().into(),
             knows_leaders: survey.knows_leaders || scenario.variant().always_shows_leader(),
             is_of_application: victims::is_application(scenario),
+            needs_overlap: scenario.workload.kind.needs_overlap(),
             may_lose: false,
             varies_load: false,
             room_ms: None,
