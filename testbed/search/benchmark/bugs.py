@@ -61,6 +61,7 @@ class PlantedBug:
     """Some edits of one of our programs."""
 
     SEARCH_SECONDS = 60
+    SOAK_FLAGS = ["--fail-fast"]
 
     def __init__(self, program, table, entry):
         self.program = program
@@ -92,6 +93,7 @@ class ReleaseBug:
     """An entry of the gallery whose control is a later release."""
 
     SEARCH_SECONDS = 180
+    SOAK_FLAGS = []  # Another bug must not end the search.
 
     def __init__(self, name, fails):
         self.program = self.name = f"releases/{name}"

@@ -28,30 +28,39 @@ class Soak:
         return f"{self.seconds:.0f} s, {self.runs} runs, {self.outcome}"
 
 
-def interrupt_at(limit, process):
-    """Waits until a process has ended, or has used so many CPU-seconds with its ended children."""
+def interrupt_at(limit, process, is_done):
+    """Ends a process once it is done, or has used so many CPU-seconds with its ended children."""
     while True:
         fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
         if fields[0] == "Z":
             return
-        if sum(map(int, fields[11:15])) >= limit * os.sysconf("SC_CLK_TCK"):
+        if sum(map(int, fields[11:15])) >= limit * os.sysconf("SC_CLK_TCK") or is_done():
             return os.kill(process.pid, signal.SIGINT)
         time.sleep(0.1)
 
 
-def soak(build, seed, limit):
-    """Searches until the first failure, or for `limit` CPU-seconds."""
-    process = build.start("soak", f"--start={seed}", "--fail-fast", "--shrink=0")
-    interrupt_at(limit, process)
+def failed_checks(tally):
+    return [check for failure in tally["distinct"] for check in failure["failed_checks"]]
+
+
+def soak(bug, build, seed, limit):
+    """Searches until the bug shows, or for `limit` CPU-seconds."""
+
+    def tally():
+        saved = [json.loads(path.read_text()) for path in build.dir.glob("runs/soak/tally-*.json")]
+        return saved[0] if saved else {"runs": 0, "distinct": []}
+
+    def shows_bug():
+        return bug.explains(failed_checks(tally()))
+
+    process = build.start("soak", f"--start={seed}", "--shrink=0", *bug.SOAK_FLAGS)
+    interrupt_at(limit, process, shows_bug)
     report, seconds = build.wait(process)
 
     outcome = report["outcome"]
     if outcome in ("error", "inconclusive"):
         print(report["headline"], file=sys.stderr)
-
-    tallies = build.dir.glob("runs/soak/tally-*.json")
-    runs = sum(json.loads(tally.read_text())["runs"] for tally in tallies)
-    return Soak(runs, seconds, outcome, report["failed_checks"] if outcome == "fail" else [])
+    return Soak(tally()["runs"], seconds, outcome, failed_checks(tally()))
 
 
 def measure(bug, options):
@@ -59,7 +68,7 @@ def measure(bug, options):
     limit = options.limit or bug.SEARCH_SECONDS
     seeds = [options.seed + SEEDS_PER_START * start for start in range(options.starts)]
     with bug.build(is_fixed=options.correct) as build:
-        soaks = [soak(build, seed, limit) for seed in seeds]
+        soaks = [soak(bug, build, seed, limit) for seed in seeds]
 
     name = bug.program if options.correct else bug.name
     checks = sorted({check for soak in soaks for check in soak.failed_checks})

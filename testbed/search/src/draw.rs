@@ -21,7 +21,7 @@
 //! | `settings.rs` | the cluster and the workload |
 
 mod command;
-pub(crate) mod deck;
+mod deck;
 pub(crate) mod episode;
 mod generator;
 mod members;
@@ -92,7 +92,7 @@ pub(crate) fn random(
     let at_steps = steps::turn(&scenario, repertoire, survey, seed);
     if at_steps.choice {
         settings::draw_for_steps(&mut scenario, &repertoire.limits, survey, rng);
-        faults = steps::faults(&scenario, repertoire, survey, rng);
+        faults = steps::faults(&scenario, repertoire, survey, at_steps.turn, rng);
     } else {
         let recipes = recipes(&scenario, repertoire, survey, has_rollout, at_steps.turn);
         let traffic =
@@ -184,8 +184,7 @@ fn generator<'a>(
 ) -> Generator<'a> {
     let survey = subject.survey;
     let mut generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
-    generator.disk_faults = repertoire.disk_faults_at(scenario, subject.hosts);
-    generator.disk_faults.retain(|fault| !fault.destroys_data());
+    generator.disk_faults.clone_from(&subject.mild_disk_faults);
     generator.drift_ppm_max = DRIFT_PPM_MAX;
     generator.earliest_ms = millis(survey.warm_up).min(generator.latest_ms / 2);
 
@@ -236,20 +235,13 @@ fn draw_disks(scenario: &mut Scenario, rng: &mut StdRng) {
 
     // Half of all runs keep the default, which best shows the most common flaw, a missing sync.
     if has_state && scenario.crash_state.is_none() && rng.random() {
-        scenario.crash_state = partial_states(scenario).choose(rng).copied();
+        scenario.crash_state = CrashState::PARTIAL.choose(rng).copied();
     }
 
     // A file that the first start does not sync would hide all other flaws.
-    if scenario.faults.iter().any(|drawn| drawn.fault.cuts_power()) {
+    if scenario.cuts_power() {
         scenario.old_disks |= rng.random_ratio(3, 4);
     }
-}
-
-/// The crash states of a scenario's disks in which something survives that was not synced.
-pub(crate) fn partial_states(scenario: &Scenario) -> Vec<CrashState> {
-    let mut states = CrashState::all(scenario.disk_model());
-    states.retain(|state| *state != CrashState::Nothing);
-    states
 }
 
 /// Lets an expensive run end once the system has recovered, unless it has bounds on its statistics.

@@ -272,22 +272,17 @@ impl Soak<'_> {
     fn run(&self, trial: &Trial) -> Result<(), Error> {
         let (report, result) = run_to_end(self.backend, &trial.plan)?;
         let outcome = Judge::of(&trial.plan.scenario).run(&report).outcome;
-
-        let mut tally = self.tally.lock();
-        tally.stricter_runs += u64::from(trial.under_own_model.is_some());
-        if trial.crash_point.is_none() {
-            let has_failed = matches!(outcome, Outcome::Fail | Outcome::KnownFailure);
-            tally.ruts.add(ruts::features(trial), has_failed);
-        }
-        drop(tally);
+        self.tally.lock().stricter_runs += u64::from(trial.under_own_model.is_some());
 
         let Some(plan) = trial.under_own_model.clone().filter(|_| outcome != Outcome::Pass) else {
+            self.tally.lock().ruts.add_trial(trial, outcome, outcome);
             return self.record(trial, report, result);
         };
+
         let (own_report, result) = run_to_end(self.backend, &plan)?;
-        if outcome == Outcome::Fail
-            && Judge::of(&plan.scenario).run(&own_report).outcome != Outcome::Fail
-        {
+        let own_outcome = Judge::of(&plan.scenario).run(&own_report).outcome;
+        self.tally.lock().ruts.add_trial(trial, outcome, own_outcome);
+        if outcome == Outcome::Fail && own_outcome != Outcome::Fail {
             self.triage(trial).note_stricter(&report, plan.scenario.disk_model())?;
         }
         self.record(&Trial { plan, ..trial.clone() }, own_report, result)

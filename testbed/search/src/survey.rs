@@ -88,6 +88,8 @@ pub struct Survey {
     pub knows_leaders: bool,
     /// The requests between the machines of an application.
     pub steps: Vec<Step>,
+    /// Those that come only after errors, as when a job is queued again.
+    pub repair_steps: Vec<Step>,
     /// The same for each service. The calls above are those of the nodes.
     pub of_services: Vec<(Target, Self)>,
     /// If the workload is a command, only this is known.
@@ -143,8 +145,18 @@ impl Survey {
         let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
             let result = at_usual_pace(observer.run(&plan), pace);
             let of_service = |service| (service, observe(&tour, &result, service));
+
+            let steps_until =
+                |end: Duration| steps::find(scenario, &result.wire, &(STEPS.start..end * pace));
+            let steps = steps_until(STEPS.end);
+            let mut repair_steps = steps_until(tour.repaired_by);
+            repair_steps.retain(|step| {
+                step.from != Target::Clients && !steps.iter().any(|usual| usual.is_like(step))
+            });
+
             let survey = Self {
-                steps: steps::find(scenario, &result.wire, &(STEPS.start..STEPS.end * pace)),
+                steps,
+                repair_steps,
                 of_services: victims::services(scenario).map(of_service).collect(),
                 has_deletes: tries_deletes(observer, scenario, pace),
                 pace,

@@ -219,6 +219,8 @@ impl Scheduler<'_> {
     /// Runs a thread until it waits or ends.
     fn give_turn(&mut self, number: Number) -> Result<(), Error> {
         let last_stop = *self.stops + TURN_MAX;
+        let process = self.tracee.thread(number).process;
+        self.tracee.processes.get_mut(&process).expect("the process lives").runtime.on_turn(number);
 
         while !self.tracee.is_halted()
             && let Some(thread) = self.tracee.threads.get_mut(&number)

@@ -67,7 +67,7 @@ fn checked(
 ) -> (SeedReport, RunResult) {
     let mut report = SeedReport {
         seed,
-        cuts_power: scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power()),
+        cuts_power: scenario.cuts_power(),
         upgrades: scenario.upgrades(),
         ok_reads: result.ok_reads,
         ok_writes: result.ok_writes,

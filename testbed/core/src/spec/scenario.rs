@@ -210,6 +210,12 @@ impl Scenario {
         self.disk_model.unwrap_or(self.variant().disk.model)
     }
 
+    /// Whether one of its faults cuts the power of a host.
+    #[must_use]
+    pub fn cuts_power(&self) -> bool {
+        self.faults.iter().any(|scheduled| scheduled.fault.cuts_power())
+    }
+
     /// The same scenario under another variant.
     ///
     /// # Panics

@@ -7,18 +7,18 @@ use rand::seq::SliceRandom as _;
 use testbed::seed::stream;
 
 /// The card of a seed.
-pub(crate) struct Card<T> {
-    pub(crate) choice: T,
+pub(super) struct Card<T> {
+    pub(super) choice: T,
     /// Counts the cards of this choice over all seeds. It is the seed for a deck that only they
     /// use.
-    pub(crate) turn: u64,
+    pub(super) turn: u64,
 }
 
 /// Deals from the deck of a name, which has some number of cards for each choice.
 ///
 /// # Panics
 /// If it has no cards.
-pub(crate) fn deal<T: Copy>(name: &str, deck: &[(T, u64)], seed: u64) -> Card<T> {
+pub(super) fn deal<T: Copy>(name: &str, deck: &[(T, u64)], seed: u64) -> Card<T> {
     let size: u64 = deck.iter().map(|(_, count)| count).sum();
     let round = seed / size;
 

@@ -53,23 +53,27 @@ pub(crate) struct Recipe {
     pub(crate) aftermath: Aftermath,
     /// Maximum number of times that the state and the strike come.
     rounds: u64,
-    /// Counts the seeds with this aftermath, so that the nodes can take turns.
-    turn: u64,
+    /// Count the seeds with this strike in this state, and those with this aftermath, so that their
+    /// targets can take turns.
+    strike_turn: u64,
+    aftermath_turn: u64,
 }
 
 impl Recipe {
     pub(super) fn draw(subject: &Subject<'_>, seed: u64) -> Self {
         let state = deal("state", &State::deck(subject, seed), seed);
+        let strike = deal(&state.choice.to_string(), &Strike::deck(subject), state.turn);
         let aftermath = deal("aftermath", &Aftermath::deck(subject), seed);
 
         // A system may survive the loss of a disk only while its other copies stay in place.
         let is_fragile = state.choice == State::LostData;
         Self {
             state: state.choice,
-            strike: deal(&state.choice.to_string(), &Strike::deck(subject), state.turn).choice,
+            strike: strike.choice,
             aftermath: if is_fragile { Aftermath::Nothing } else { aftermath.choice },
             rounds: deal("rounds", state.choice.rounds(), state.turn).choice,
-            turn: aftermath.turn,
+            strike_turn: strike.turn,
+            aftermath_turn: aftermath.turn,
         }
     }
 
@@ -174,7 +178,8 @@ pub(super) fn rehearse(
         strike: Strike::Nothing,
         aftermath: Aftermath::Nothing,
         rounds: 1,
-        turn: 0,
+        strike_turn: 0,
+        aftermath_turn: 0,
     };
     let mut composer = Composer { is_rehearsal: true, ..Composer::new(generator, subject, recipe) };
     let start_ms = composer.now_ms;
@@ -182,7 +187,7 @@ pub(super) fn rehearse(
 
     // Both commands of an action have their steps.
     let from_ms = if matches!(state, State::Action(_)) { start_ms } else { window.time.start };
-    let end_ms = composer.now_ms;
+    let end_ms = composer.last_end_ms();
     (Episode { end_ms, ..composer.episode }, from_ms..end_ms)
 }
 
@@ -306,11 +311,15 @@ impl<'a, 'g> Composer<'a, 'g> {
         self.add(between(fault, end_ms.saturating_sub(length_ms), end_ms));
     }
 
-    /// The time by which all parts so far are over, as far as the run has room.
-    fn end_ms(&self) -> u64 {
+    /// The time by which all parts so far are over.
+    fn last_end_ms(&self) -> u64 {
         let ends = self.episode.faults.iter().map(|(_, scheduled)| end_of(scheduled));
         ends.fold(self.now_ms, u64::max)
-            .min(self.subject.room_ms.unwrap_or(self.generator.latest_ms))
+    }
+
+    /// The same as far as the run has room.
+    fn end_ms(&self) -> u64 {
+        self.last_end_ms().min(self.subject.room_ms.unwrap_or(self.generator.latest_ms))
     }
 
     /// Adds a fault, and returns its index.

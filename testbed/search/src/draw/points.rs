@@ -94,7 +94,8 @@ impl PointGenerator {
     pub(crate) fn strike(&self, fault: PointFault, point: Point) -> Option<Strike> {
         let watched = point.targets().next()?;
         let peers = watched.service().map_or(Target::ALL, Target::whole_service);
-        let caller = Group::from(if watched == Target::ALL { Target::Caller } else { watched });
+        let is_any_node = watched.is_node() && !watched.is_single();
+        let caller = Group::from(if is_any_node { Target::Caller } else { watched });
 
         let owners = match fault {
             PointFault::Connection(_) | PointFault::Cut => self.owners_of_link(&point),

@@ -40,6 +40,9 @@ const CRASH_PERIOD_MS: u64 = 1_500;
 /// Maximum number of faults of one sort.
 const BURST_MAX: u64 = 40;
 
+/// Maximum number of faults at the steps of repairs.
+const IN_REPAIRS_MAX: usize = 3;
+
 /// Number of faults in a run that repeats one. They must use up the pools of several nodes.
 const REPETITIONS: u64 = 100;
 
@@ -218,16 +221,17 @@ pub(super) fn for_command(
     faults
 }
 
-/// Draws the faults of a seed that aims at the steps.
+/// Draws the faults of a seed that aims at the steps. `turn` counts these seeds.
 pub(super) fn faults(
     scenario: &Scenario,
     repertoire: &Repertoire,
     survey: &Survey,
+    turn: u64,
     rng: &mut StdRng,
 ) -> Vec<ScheduledFault> {
     let generator = Generator::new(scenario, repertoire.limits.quiet_period, rng);
     let points = PointGenerator::new(scenario, repertoire);
-    StepComposer { generator, points, repertoire, survey }.faults()
+    StepComposer { generator, points, repertoire, survey }.faults(turn)
 }
 
 struct StepComposer<'a> {
@@ -238,7 +242,7 @@ struct StepComposer<'a> {
 }
 
 impl StepComposer<'_> {
-    fn faults(mut self) -> Vec<ScheduledFault> {
+    fn faults(mut self, turn: u64) -> Vec<ScheduledFault> {
         let Generator { earliest_ms, latest_ms, .. } = self.generator;
         let after = |percent: u64| earliest_ms + (latest_ms - earliest_ms) * percent / 100;
         if let Some(fault) = self.repertoire.limits.at_steps {
@@ -246,7 +250,7 @@ impl StepComposer<'_> {
         }
 
         // A pool may lose a place with each fault, and any restart would give them all back.
-        if self.generator.rng.random_ratio(1, 4) {
+        if deal("repeats", &[(true, 1), (false, 2)], turn).choice {
             let faults = self.again_and_again(after(0)..after(100));
             if !faults.is_empty() {
                 return faults;
@@ -260,6 +264,7 @@ impl StepComposer<'_> {
             self.burst(HeldRequest, after(18)..after(62)),
             self.burst(ConnectionReset, after(62)..after(78)),
             self.burst(WorkerKilled, after(78)..after(97)),
+            self.in_repairs(after(0)),
             self.outage(after(62)..after(75)),
             self.clock_steps(after(0)..after(50)),
             self.last_power_loss(),
@@ -290,6 +295,19 @@ impl StepComposer<'_> {
         let lasts = length_ms(sort, self.generator.rng);
         let turns = window.step_by(period as usize).zip(strikes.into_iter().cycle());
         turns.filter_map(|(at, strike)| self.schedule(strike, at..at + 2 * period, lasts)).collect()
+    }
+
+    /// Faults that wait, from this millisecond on, for the steps that the other faults bring about.
+    fn in_repairs(&mut self, at: u64) -> Vec<ScheduledFault> {
+        let sort = self.generator.one_of(&[LostReply, ConnectionReset, WorkerKilled, WorkerKilled]);
+        let mut strikes = strikes(sort, &self.survey.repair_steps, &self.points);
+        strikes
+            .retain(|strike| strike.point.as_ref().is_some_and(|at| is_likely_to_harm(sort, at)));
+        strikes.shuffle(self.generator.rng);
+        strikes.truncate(IN_REPAIRS_MAX);
+
+        let wait = |strike| self.schedule(strike, at..u64::MAX, DOWNTIME_MS);
+        strikes.into_iter().filter_map(wait).collect()
     }
 
     /// One fault after the other within these milliseconds. The steps take turns.

@@ -153,7 +153,6 @@ impl Draft<'_> {
         let fired = fired(recorded, &result.events);
         let is_needed =
             |index: &usize| fired.iter().any(|fault| fault.is_like(&scenario.faults[*index]));
-        let cuts_power = scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power());
         let has_asserted = report.assertions.failed().next().is_some();
         let failed = result.tests.iter().filter(|case| {
             case.status == TestStatus::Failed && Some(&*case.name) == self.finding.test_name()
@@ -167,7 +166,7 @@ impl Draft<'_> {
             needed_faults: (0..scenario.faults.len()).filter(is_needed).collect(),
             needs_ok: report.ok() > 0,
             nodes: scenario.cluster.nodes,
-            disk_model: cuts_power.then(|| scenario.disk_model()),
+            disk_model: scenario.cuts_power().then(|| scenario.disk_model()),
             log_failures: if has_asserted { super::log_failures(scenario) } else { Vec::new() },
         }
     }

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use testbed::cluster::Endpoint;
 use testbed::fault_event::{FaultEvent, Phase};
 use testbed::problem::listed;
-use testbed::run::effect::fired;
 use testbed::run::result::RunResult;
-use testbed::spec::scenario::{Call, DEFAULT_FAULTS, Pick, Scenario, Target};
+use testbed::spec::scenario::{
+    Call, CallKind, DEFAULT_FAULTS, Pick, Scenario, ScheduledFault, Target,
+};
 
 use super::Trial;
 use crate::draw::Intent;
@@ -27,8 +28,8 @@ pub(super) struct Coverage {
     aftermaths: BTreeMap<String, u64>,
     /// What no number of runs would reach, each with its remedy.
     gaps: BTreeSet<String>,
-    /// Whether the survey of the nodes has seen no compaction.
-    lacks_compaction: bool,
+    /// The calls of the compactions that the survey of the nodes has seen.
+    compaction_steps: BTreeSet<CallKind>,
     /// The faults that the system tolerates or defines, whether or not they can be drawn.
     declared: BTreeSet<String>,
     /// The nodes, roles and services at which faults can aim.
@@ -65,7 +66,8 @@ impl Coverage {
                 }
             }
         }
-        self.lacks_compaction |= survey.landmarks(Activity::Compaction).is_empty();
+        let steps = survey.landmarks(Activity::Compaction);
+        self.compaction_steps.extend(steps.iter().map(|step| step.kind.clone()));
 
         let is_store = !victims::is_application(scenario);
         let has_replicas = is_store && scenario.topology().members() > 1;
@@ -122,11 +124,10 @@ impl Coverage {
         }
     }
 
-    /// Adds a run.
-    pub(super) fn add(&mut self, trial: &Trial, result: &RunResult) {
+    /// Adds a run in which these faults have fired.
+    pub(super) fn add(&mut self, trial: &Trial, result: &RunResult, fired: &[&ScheduledFault]) {
         let scenario = &trial.plan.scenario;
         let events = &result.events;
-        let fired = fired(scenario, events);
         for intent in &trial.intents {
             let faults =
                 intent.faults.iter().filter(|(_, index)| fired.contains(&&scenario.faults[*index]));
@@ -155,7 +156,10 @@ impl Coverage {
     fn add_episode(&mut self, intent: &Intent, fired: &BTreeSet<Purpose>, result: &RunResult) {
         let has_entered = match intent.recipe.state {
             State::Serving | State::Contention | State::Idle => true,
-            State::Compaction => !self.lacks_compaction || replaces_files(intent.hosts, result),
+            State::Compaction => {
+                result.calls.kinds().any(|kind| self.compaction_steps.contains(kind))
+                    || replaces_files(intent.hosts, result)
+            }
             _ => fired.contains(&Purpose::State),
         };
 
@@ -186,7 +190,7 @@ impl Coverage {
             all.filter(|(_, count)| **count == 0).map(|(name, _)| name.clone()),
         );
         let mut gaps = Vec::from_iter(self.gaps.iter().cloned());
-        if self.lacks_compaction && missing.remove(&State::Compaction.to_string()) {
+        if self.compaction_steps.is_empty() && missing.remove(&State::Compaction.to_string()) {
             gaps.push("compactions and snapshots; let them come after about 100 writes".to_owned());
         }
         if !faults.contains_key("power_loss") {

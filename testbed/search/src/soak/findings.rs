@@ -373,7 +373,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
         lines.push("  …".to_owned());
     }
     if let Some(state) = shrunk.scenario.crash_state
-        && faults.iter().any(|scheduled| scheduled.fault.cuts_power())
+        && shrunk.scenario.cuts_power()
     {
         lines.push(format!("  crash state: {state}"));
     }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use testbed::judge::Outcome;
 use testbed::spec::scenario::ScheduledFault;
 
 use super::Trial;
@@ -14,6 +15,8 @@ use crate::rate::Rate;
 
 /// Number of failures before which a feature is not suspected.
 const FAILURES_MIN: u32 = 3;
+
+const STRICTER_DISKS: &str = "stricter disks";
 
 /// The failures of all drawn runs, and of those with each feature.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +28,22 @@ pub(super) struct Ruts {
 }
 
 impl Ruts {
-    pub(super) fn add(&mut self, features: BTreeSet<String>, has_failed: bool) {
+    /// Counts a trial with its outcome, and with that under the chosen disk model.
+    pub(super) fn add_trial(&mut self, trial: &Trial, outcome: Outcome, own_outcome: Outcome) {
+        if trial.crash_point.is_some() {
+            return;
+        }
+
+        // What fails only on stricter disks must not make power losses rare on the chosen ones.
+        let fails = |outcome| matches!(outcome, Outcome::Fail | Outcome::KnownFailure);
+        if fails(outcome) && !fails(own_outcome) {
+            self.add([STRICTER_DISKS.to_owned()].into(), true);
+        } else {
+            self.add(features(trial), fails(own_outcome));
+        }
+    }
+
+    fn add(&mut self, features: BTreeSet<String>, has_failed: bool) {
         let count = |rate: &mut Rate| {
             rate.runs += 1;
             rate.failed += u32::from(has_failed);
@@ -55,10 +73,9 @@ pub(super) fn features(trial: &Trial) -> BTreeSet<String> {
     let mut features = BTreeSet::from_iter(scenario.faults.iter().flat_map(ScheduledFault::names));
     features.extend(trial.intents.iter().map(|intent| intent.recipe.state.to_string()));
 
-    let cuts_power = scenario.faults.iter().any(|scheduled| scheduled.fault.cuts_power());
     for (applies, feature) in [
-        (cuts_power && !scenario.old_disks, "new disks"),
-        (trial.under_own_model.is_some(), "stricter disks"),
+        (scenario.cuts_power() && !scenario.old_disks, "new disks"),
+        (trial.under_own_model.is_some(), STRICTER_DISKS),
         (scenario.faults.iter().any(ScheduledFault::is_loss), "lost nodes"),
     ] {
         features.extend(applies.then(|| feature.to_owned()));

@@ -15,7 +15,7 @@ use testbed::run::cost::CallCounts;
 use testbed::run::effect::fired;
 use testbed::run::redaction::Redaction;
 use testbed::run::result::{RunResult, SeedReport, Symptom};
-use testbed::spec::scenario::{Call, Scenario};
+use testbed::spec::scenario::{Call, Scenario, ScheduledFault};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
 
@@ -194,8 +194,9 @@ impl Tally {
         });
         self.shims.extend(shims.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())));
 
+        let fired = fired(&trial.plan.scenario, &result.events);
         if let Some(point) = trial.crash_point {
-            self.add_crash_point(point, &trial.plan.scenario, result);
+            self.add_crash_point(point, &trial.plan.scenario, &fired);
         }
         let (low, high) = self.seeds.unwrap_or((trial.plan.seed, trial.plan.seed));
         self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
@@ -223,7 +224,7 @@ impl Tally {
             *self.commands.entry(name).or_default().get_or_insert(0) += passes;
         }
 
-        for scheduled in fired(&trial.plan.scenario, &result.events) {
+        for scheduled in &fired {
             for name in scheduled.names() {
                 *self.faults.entry(name).or_default() += 1;
             }
@@ -231,7 +232,7 @@ impl Tally {
             self.faults_at_points += u64::from(scheduled.point.is_some());
         }
 
-        self.coverage.add(trial, result);
+        self.coverage.add(trial, result, &fired);
         self.leader_changes += leader_changes(result);
         for service in &result.failovers_of_services {
             *self.failovers_of_services.entry(*service).or_default() += 1;
@@ -278,9 +279,14 @@ impl Tally {
     }
 
     /// Counts the crash point that is the last fault of a scenario.
-    fn add_crash_point(&mut self, point: CrashPoint, scenario: &Scenario, result: &RunResult) {
+    fn add_crash_point(
+        &mut self,
+        point: CrashPoint,
+        scenario: &Scenario,
+        fired: &[&ScheduledFault],
+    ) {
         let crash = scenario.faults.last().filter(|last| last.point.is_some());
-        if crash.is_some_and(|crash| fired(scenario, &result.events).contains(&crash)) {
+        if crash.is_some_and(|crash| fired.contains(&crash)) {
             self.crash_points_tried += 1;
             self.crash_kinds_tried += u64::from(point.is_first_of_kind);
         } else {

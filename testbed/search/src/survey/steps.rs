@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use testbed::cluster::Endpoint;
 use testbed::cluster::messages::Party;
 use testbed::cluster::wire::{Transfer, Wire};
 use testbed::spec::pattern::Pattern;
@@ -25,7 +26,7 @@ const STEPS_MAX: usize = 40;
 /// Requests that are alike, such as one SQL statement with any values.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// The senders: all nodes, a service, or the clients.
+    /// The senders: all nodes or one kind of them, a service, or the clients.
     pub from: Target,
     /// The receivers.
     pub to: Target,
@@ -33,6 +34,13 @@ pub struct Step {
     pub request: Option<Pattern>,
     /// Their number in the first run; at least 1.
     pub count: u32,
+}
+
+impl Step {
+    /// Whether two differ at most in their counts.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        (self.from, self.to, &self.request) == (other.from, other.to, &other.request)
+    }
 }
 
 /// The distinct requests within some time of a run.
@@ -64,7 +72,9 @@ pub(super) fn find(scenario: &Scenario, wire: &Wire, period: &Range<Duration>) -
             && (from != to || from.is_node())
         {
             let request = pattern(head, |word| occurrences[word] > 1);
-            *counts.entry((from, to, request)).or_default() += 1;
+            *counts
+                .entry((kind(scenario, &message.from).unwrap_or(from), to, request))
+                .or_default() += 1;
         }
     }
 
@@ -88,6 +98,15 @@ fn target(scenario: &Scenario, party: &Party) -> Option<Target> {
             scenario.topology().services().find(|host| host.to_string() == *name)?.with_peers()
         }
     })
+}
+
+/// The kind of a node, if there are several. A worker may send what a web server does, by other
+/// code.
+fn kind(scenario: &Scenario, party: &Party) -> Option<Target> {
+    let &Party::Node(id) = party else { return None };
+    let kinds = scenario.topology().scope().kinds();
+    let own = kinds.iter().find(|kind| kind.hosts.contains(&Endpoint::Node(id)))?;
+    (kinds.len() > 1).then(|| own.into())
 }
 
 /// A regular expression for the first of the usual words of a message, if it has any.

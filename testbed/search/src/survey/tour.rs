@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use testbed::spec::scenario::{
-    Action, Dimension, Fault, FaultKind, Pick, Scenario, ScheduledFault, Target,
+    Action, Call, ConnectionFault, Dimension, Fault, FaultKind, Pick, Point, Scenario,
+    ScheduledFault, Side, Target,
 };
 
 use super::activities::{Activity, Stop};
@@ -21,6 +22,13 @@ const SURGE: Duration = Duration::from_secs(2);
 const IDLE: Duration = Duration::from_secs(1);
 const ACTION: Duration = Duration::from_secs(1);
 
+/// Number of the replies of each service that are lost, and the time for each.
+const LOST_REPLIES: u32 = 12;
+const LOST_REPLY: Duration = Duration::from_millis(150);
+
+/// The time in which short leases of jobs run out.
+const REPAIR: Duration = Duration::from_secs(8);
+
 /// A scenario, and what the system does when.
 pub(super) struct Tour {
     pub(super) scenario: Scenario,
@@ -28,6 +36,8 @@ pub(super) struct Tour {
     /// The times of the highest load, and of none.
     pub(super) surge: Range<Duration>,
     pub(super) idle: Range<Duration>,
+    /// The time by which an application should have made up for its lost replies.
+    pub(super) repaired_by: Duration,
 }
 
 impl Tour {
@@ -51,8 +61,13 @@ impl Tour {
             first.workload.keys = first.workload.keys.min(3);
         }
 
-        let mut tour =
-            Self { scenario: first, stops: Vec::new(), surge: CALM..CALM, idle: CALM..CALM };
+        let mut tour = Self {
+            scenario: first,
+            stops: Vec::new(),
+            surge: CALM..CALM,
+            idle: CALM..CALM,
+            repaired_by: STEPS.end,
+        };
         tour.idle = tour.at_rate(0.0, IDLE);
         tour.pass(DEADLINE);
 
@@ -60,7 +75,9 @@ impl Tour {
         tour.take_nodes_away(repertoire, outage);
 
         // Restarts would double the cost for an application, whose steps show without them.
-        if !is_application {
+        if is_application {
+            tour.lose_replies(repertoire);
+        } else {
             tour.wait_for_compaction(repertoire);
             victims::all(scenario).for_each(|hosts| tour.crash(repertoire, hosts));
         }
@@ -115,6 +132,31 @@ impl Tour {
             let end = self.at_rate(2.0, 8 * CALM).end;
             self.note(Activity::Compaction, self.surge.start..end);
         }
+    }
+
+    /// Leaves an application with some work half done, and gives it time to notice.
+    fn lose_replies(&mut self, repertoire: &Repertoire) {
+        let mut services = Vec::from_iter(victims::services(&self.scenario));
+        services.retain(|service| {
+            repertoire.kinds_at(&self.scenario, *service).contains(&FaultKind::Reset)
+        });
+        if services.is_empty() {
+            return;
+        }
+
+        for turn in 0..LOST_REPLIES {
+            let time = self.pass(LOST_REPLY);
+            for &service in &services {
+                // The first reply after a pause mostly belongs to the same step.
+                let reply = Point::new(Side::Before, Call::Send, 1 + turn % 4, service.into());
+                let reset = Fault::Connections(None, ConnectionFault::Reset);
+                self.scenario.faults.push(ScheduledFault {
+                    point: Some(Point { to: Some(Target::ALL.into()), ..reply }),
+                    ..ScheduledFault::within(reset, time.start, time.end)
+                });
+            }
+        }
+        self.repaired_by = self.at_rate(1.0, REPAIR).end;
     }
 
     fn crash(&mut self, repertoire: &Repertoire, hosts: Target) {

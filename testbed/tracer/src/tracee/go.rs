@@ -3,7 +3,7 @@
 //! Its thread `sysmon` takes the processor from goroutines that block in a call or run for too
 //! long. It wakes after every burst of work, which costs four stops. But work takes no virtual
 //! time, so it nearly always finds the runtime idle. Any sleep may last longer than was asked for,
-//! and this one does, as long as the runtime is idle.
+//! and this one does, as long as the runtime is idle, or all its other threads stay in their calls.
 
 use nix::libc;
 use nix::unistd::Pid;
@@ -19,6 +19,13 @@ const FIRST_SLEEP: u64 = 20 * MICROSECOND;
 /// How long `sysmon` oversleeps at most. It also starts the periodic garbage collection.
 const OVERSLEEP_MAX: u64 = 500 * MILLISECOND;
 
+/// Number of looks after which `sysmon` has taken the processors that others wait for.
+const PROMPT_LOOKS: u32 = 2;
+
+/// How long it oversleeps after these, until another thread runs. What it does then is due only
+/// after ten milliseconds.
+const OVERSLEEP_ALONE: u64 = 9 * MILLISECOND;
+
 /// The size of the buffer with which the runtime waits for the network.
 const POLLED_EVENTS: u64 = 128;
 
@@ -30,6 +37,8 @@ pub(crate) enum Runtime {
         monitor: Number,
         /// The end that its last sleep has asked for.
         sleeps_until: u64,
+        /// Number of its sleeps since another thread has run.
+        lone_sleeps: u32,
     },
     Other,
 }
@@ -37,13 +46,24 @@ pub(crate) enum Runtime {
 impl Runtime {
     /// Notes that a thread begins to sleep.
     pub(crate) fn on_sleep(&mut self, number: Number, pid: Pid, length: u64, deadline: u64) {
-        let go = Self::Go { monitor: number, sleeps_until: deadline };
+        let go = |lone_sleeps| Self::Go { monitor: number, sleeps_until: deadline, lone_sleeps };
         match *self {
             Self::Unknown if length == FIRST_SLEEP => {
-                *self = if is_go_program(pid) { go } else { Self::Other };
+                *self = if is_go_program(pid) { go(0) } else { Self::Other };
             }
-            Self::Go { monitor, .. } if monitor == number => *self = go,
+            Self::Go { monitor, lone_sleeps, .. } if monitor == number => {
+                *self = go(lone_sleeps + 1)
+            }
             _ => {}
+        }
+    }
+
+    /// Notes that a thread gets a turn.
+    pub(crate) fn on_turn(&mut self, number: Number) {
+        if let Self::Go { monitor, lone_sleeps, .. } = self
+            && *monitor != number
+        {
+            *lone_sleeps = 0;
         }
     }
 
@@ -87,7 +107,9 @@ impl Tracee {
     /// Decides when each sleeping `sysmon` wakes. Call it before time passes.
     pub(crate) fn schedule_monitors(&mut self, now: u64) {
         for (&process, state) in &self.processes {
-            let Runtime::Go { monitor, sleeps_until } = state.runtime else { continue };
+            let Runtime::Go { monitor, sleeps_until, lone_sleeps } = state.runtime else {
+                continue;
+            };
             let is_idle = self.threads.iter().all(|(&number, thread)| {
                 thread.process != process || number == monitor || is_parked(thread)
             });
@@ -97,6 +119,8 @@ impl Tracee {
 
             *deadline = if is_idle {
                 sleeps_until + OVERSLEEP_MAX
+            } else if lone_sleeps >= PROMPT_LOOKS {
+                sleeps_until + OVERSLEEP_ALONE
             } else {
                 (*deadline).min(sleeps_until.max(now + MILLISECOND))
             };

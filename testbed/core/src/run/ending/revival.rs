@@ -22,7 +22,7 @@ use crate::cluster::session::Session;
 use crate::fault_event::FaultPeriods;
 use crate::run::result::Failure;
 use crate::run::statistics::has_only_reads;
-use crate::spec::scenario::{Fault, Scenario};
+use crate::spec::scenario::Scenario;
 use crate::workload::Function;
 
 /// A session gives up after this many draws in a row without a wanted function. A generator need
@@ -114,8 +114,9 @@ impl FinalPhase<'_> {
             printable(error)
         );
 
+        let mut actions = self.plan.scenario.actions();
         let has_commands =
-            self.plan.scenario.faults.iter().any(|planned| matches!(&planned.fault, Fault::Action(action) if action.rule.is_command() && action.rule.service.is_none()));
+            actions.any(|action| action.rule.is_command() && action.rule.service.is_none());
         let doubt = if has_failed && self.plan.scenario.workload.kind.is_custom() {
             "if it is right to refuse, say so in a reply that is ok"
         } else if duty.node.is_some() && has_commands {

@@ -5,8 +5,6 @@
 
 use serde::Deserialize;
 
-use crate::spec::system::DiskModel;
-
 /// The unsynced changes that survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, strum::Display)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -28,12 +26,7 @@ pub enum CrashState {
 }
 
 impl CrashState {
-    /// The states that are worth trying under a model.
-    #[must_use]
-    pub fn all(model: DiskModel) -> Vec<Self> {
-        let mut all =
-            vec![Self::Nothing, Self::LastWrite, Self::AllButOne, Self::Torn, Self::Subset];
-        all.extend((model >= DiskModel::Writeback).then_some(Self::Sizes));
-        all
-    }
+    /// Those in which something survives.
+    pub const PARTIAL: [Self; 5] =
+        [Self::Sizes, Self::LastWrite, Self::AllButOne, Self::Torn, Self::Subset];
 }

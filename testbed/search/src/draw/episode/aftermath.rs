@@ -36,9 +36,9 @@ impl Aftermath {
         let has_elections = has_peers && subject.is_replicated() && subject.members > 2;
         [
             (Self::Nothing, if subject.is_of_application { 3 } else { 2 }),
-            (Self::Needed, subject.weight_with(&ABSENCES, 2 * u64::from(has_peers))),
-            (Self::Leads, subject.weight_with(&[Partition], has_elections.into())),
-            (Self::Restart, subject.weight_with(&CRASHES, 1)),
+            (Self::Needed, subject.weight_with(&ABSENCES, 3 * u64::from(has_peers))),
+            (Self::Leads, subject.weight_with(&[Partition], 2 * u64::from(has_elections))),
+            (Self::Restart, subject.weight_with(&CRASHES, 1 + u64::from(has_elections))),
         ]
     }
 }
@@ -146,9 +146,9 @@ impl Composer<'_, '_> {
             nodes.sort_unstable();
         }
 
-        let turn = self.recipe.turn as usize % nodes.len();
+        let turn = self.recipe.aftermath_turn as usize % nodes.len();
         nodes.rotate_left(turn);
-        if self.subject.knows_leaders && !self.recipe.turn.is_multiple_of(4) {
+        if self.subject.knows_leaders && !self.recipe.aftermath_turn.is_multiple_of(4) {
             nodes.insert(0, self.cast.leader);
         }
         nodes.truncate(count);

@@ -16,20 +16,24 @@ impl Composer<'_, '_> {
     pub(super) fn action_beside(&mut self) {
         let may_act = !matches!(self.recipe.state, State::Action(_) | State::LostData)
             && self.subject.hosts.is_node();
-        let Some(kind) = self.habitual_kind(&self.subject.actions()).filter(|_| may_act) else {
-            return;
-        };
+
+        // One with a `heal` changes something that lasts, such as the members.
+        let mut kinds = self.subject.actions();
+        kinds.extend(self.subject.lasting_actions.repeat(2));
+        let Some(kind) = self.habitual_kind(&kinds).filter(|_| may_act) else { return };
         let target = self.cast.others.last().copied().unwrap_or(self.cast.victim);
         let action = self.aimed(kind, target.into());
 
         // No node may be lost after a command.
         let prevents_loss = action.is_command() && self.recipe.aftermath == Aftermath::Needed;
-        if prevents_loss || self.generator.rng.random() {
+        let is_missed = matches!(self.recipe.state, State::Behind | State::CatchingUp);
+        let share = if is_missed && !action.is_command() { 0.75 } else { 0.4 };
+        if prevents_loss || !self.generator.rng.random_bool(share) {
             return;
         }
 
         let at_ms = self.now_ms + self.timeouts(0.1);
-        if self.generator.rng.random() {
+        if self.generator.rng.random_ratio(2, 3) {
             self.now_ms += self.failover_ms;
         }
         let until_ms = self.now_ms + self.timeouts(self.habit("length", &[0.3, 0.3, 3.0]));

@@ -23,7 +23,8 @@ pub(super) const CRASHES: [FaultKind; 8] =
 
 /// The numbers of operations in a surge, with their weights, if no compaction has been seen. Large
 /// ones pass the usual thresholds, and are as rare as they are costly.
-const SURGES: [(u32, u32); 5] = [(40, 40), (120, 30), (400, 15), (2_500, 4), (15_000, 1)];
+const SURGES: [(u32, u32); 5] = [(40, 40), (USUAL_SURGE, 30), (400, 15), (2_500, 4), (15_000, 1)];
+const USUAL_SURGE: u32 = 120;
 const SURGE_MAX_MS: u64 = 15_000;
 
 /// A wait that outlasts most periodic tasks, and the write-back of Linux.
@@ -133,13 +134,9 @@ impl State {
             Self::CatchingUp => of_absence(if has_snapshots && !is_service { 10 } else { 3 }, 1),
             Self::Outage => of_absence(1, 3) * u64::from(subject.has_time()),
             Self::Recovery => subject.weight_with(&CRASHES, 3 - u64::from(is_service)),
-            Self::Action(_) => {
-                if is_service || subject.actions().len() > 2 {
-                    1
-                } else {
-                    2
-                }
-            }
+            Self::Action(_) if is_service => 1,
+            Self::Action(name) if subject.lasting_actions.contains(&FaultKind::Action(name)) => 4,
+            Self::Action(_) => on_its_own.min(2),
         }
     }
 
@@ -259,16 +256,16 @@ impl Composer<'_, '_> {
         let survey = self.subject.survey;
         let rng = &mut *self.generator.rng;
         let operations = match survey.compacts_after {
-            Some(operations) if !self.is_rehearsal && rng.random_ratio(9, 10) => {
-                f64::from(operations) * rng.random_range(1.1..1.9)
+            period if self.is_rehearsal => f64::from(period.unwrap_or(USUAL_SURGE)) * 2.0,
+            // A leader may keep several times as many entries for its followers.
+            Some(period) if rng.random_ratio(1, 10) => f64::from(period) * 5.0,
+            Some(period) => f64::from(period) * rng.random_range(1.1..1.9),
+            None if self.subject.is_of_application => USUAL_SURGE.into(),
+            None => {
+                let drawn = SURGES.choose_weighted(rng, |(_, weight)| *weight);
+                let &(operations, _) = drawn.expect("they have weights");
+                operations.into()
             }
-            _ if self.is_rehearsal => survey.compacts_after.unwrap_or(SURGES[1].0) as f64 * 2.0,
-            _ if self.subject.is_of_application => SURGES[1].0.into(),
-            _ => SURGES
-                .choose_weighted(rng, |(_, weight)| *weight)
-                .expect("they have weights")
-                .0
-                .into(),
         };
 
         // Clients wait for their replies, so they achieve less than their rate.

@@ -12,6 +12,7 @@ use testbed::units::millis;
 
 use super::state::CRASHES;
 use super::{BRIEF_MS, Composer, State, Subject, Window};
+use crate::draw::deck::deal;
 use crate::draw::generator::timing::{SECOND_MS, waiting};
 use crate::survey::{Activity, Landmark, Survey};
 
@@ -21,6 +22,9 @@ const OF_CONNECTIONS: [FaultKind; 3] = [Reset, Reset, Hold];
 /// Number of the failovers in a row that are hit at the same step. If that can do harm, it mostly
 /// does so within a few.
 const ROUNDS_PER_STEP: u64 = 3;
+
+/// Maximum number of the steps of one round at which faults wait.
+const STEPS_MAX: u64 = 6;
 
 /// The sort of a strike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,11 +46,11 @@ impl Strike {
         let of_service = if subject.hosts.is_node() { 0 } else { 2 };
         [
             (Self::Nothing, 2),
-            (Self::Crash, subject.weight_with(&CRASHES, 7 - of_service)),
+            (Self::Crash, subject.weight_with(&CRASHES, 9 - 2 * of_service)),
             (Self::Cut, subject.weight_with(&[Partition], 4 - of_service)),
             (Self::Pause, subject.weight_with(&PAUSES, 1 + of_service)),
             (Self::Connection, subject.weight_with(&OF_CONNECTIONS, 1 + of_service)),
-            (Self::Action, subject.weight_with(&subject.actions(), 2 - of_service / 2)),
+            (Self::Action, subject.weight_with(&subject.actions(), 1)),
             (Self::Mixed, subject.weight_with(&subject.kinds, 2)),
         ]
     }
@@ -68,24 +72,66 @@ impl Composer<'_, '_> {
         };
         let kind = self.habitual_kind(&kinds).expect("the deck has only what is allowed");
 
-        // A state is costly to reach, and after a fault the system takes its steps again.
-        let has_steps = self.recipe.strike != Strike::Action;
-        let may_repeat = has_steps && window.activity.is_some() && self.recipe.rounds <= 2;
-        for number in 0..if may_repeat { self.generator.one_of(&[1, 2, 3]) } else { 1 } {
-            let turn =
-                if self.recipe.is_storm() { round / ROUNDS_PER_STEP } else { 3 * round + number };
-            let point = self.point(window, turn).filter(|_| self.recipe.strike != Strike::Action);
-            self.strike_with(kind, point, window);
+        let is_timed = self.is_timed();
+        let target = if is_fragile { self.cast.victim } else { self.target(is_timed) };
+        if is_timed {
+            return self.strike_with(kind, target, None, window);
+        }
+
+        let mut points = Vec::new();
+        for number in 0..self.step_count(target, window) {
+            let turn = if self.recipe.is_storm() {
+                round / ROUNDS_PER_STEP
+            } else {
+                STEPS_MAX * round + number
+            };
+            let point = self.point(window, target, turn);
+            if !points.contains(&point) {
+                points.push(point);
+            }
+        }
+
+        // Each fault sets the system back, so the later steps get more time.
+        let end_ms = window.time.end + (points.len() as u64 - 1) * self.failover_ms / 2;
+        let window = Window { time: window.time.start..end_ms, ..*window };
+        self.now_ms = self.now_ms.max(end_ms);
+        for point in points {
+            self.strike_with(kind, target, point, &window);
         }
     }
 
-    fn strike_with(&mut self, kind: FaultKind, point: Option<Point>, window: &Window) {
-        let is_fragile = self.recipe.state == State::LostData;
-        let group = if is_fragile { self.cast.victim.into() } else { self.target(point.is_some()) };
-        let fault = match group.0[..] {
-            [target] => self.against(kind, target),
-            _ => self.aimed(kind, group.clone()),
-        };
+    /// Whether the strikes come at drawn times, and wait for no call.
+    fn is_timed(&self) -> bool {
+        self.subject.survey.calls.is_empty()
+            || self.recipe.state == State::Idle
+            || self.recipe.strike == Strike::Action
+            || self.habit("is timed", &[true, false, false, false, false, false])
+    }
+
+    /// At how many steps of one round to strike.
+    ///
+    /// A state is costly to reach, and after a fault the system takes its steps again. A crash can
+    /// harm only the disk of its target and the memory of the others, so a further one of the same
+    /// target repairs nothing.
+    fn step_count(&mut self, target: Target, window: &Window) -> u64 {
+        // `leader` is looked up when the wait begins, and the first fault deposes that node.
+        let is_leader = self.subject.knows_leaders && target == self.cast.leader;
+        if window.activity.is_none() || self.recipe.rounds > 2 || is_leader {
+            return 1;
+        }
+
+        let count = self.generator.one_of(&[2, STEPS_MAX / 2, STEPS_MAX, STEPS_MAX]);
+        if target == Target::ALL { count.div_ceil(self.subject.members) } else { count }
+    }
+
+    fn strike_with(
+        &mut self,
+        kind: FaultKind,
+        target: Target,
+        point: Option<Point>,
+        window: &Window,
+    ) {
+        let fault = self.against(kind, target);
 
         // A step of the state is awaited from its start. It may come within that millisecond.
         let is_at_step = point.is_some() && window.activity.is_some();
@@ -107,21 +153,23 @@ impl Composer<'_, '_> {
         self.lingering = self.lingering.or(may_linger.then_some(index));
 
         let stops_serving = self.recipe.strike == Strike::Crash
-            && (group != Target::Caller.into() || !self.subject.is_replicated());
+            && (target != Target::Caller || !self.subject.is_replicated());
         if stops_serving || !self.recipe.is_storm() {
             let recovery_ms = if stops_serving { self.failover_ms * 3 / 2 } else { 0 };
             self.now_ms = self.now_ms.max(at_ms + length_ms + recovery_ms + self.timeout_ms / 5);
         }
     }
 
-    fn target(&mut self, has_point: bool) -> Group {
+    /// The target of all strikes of an episode.
+    fn target(&self, is_timed: bool) -> Target {
         let cast = &self.cast;
         let other = cast.others.last().copied().unwrap_or(cast.victim);
 
         // A victim that is away feels no further fault.
         let victim = if self.recipe.state == State::Behind { cast.leader } else { cast.victim };
-        let role = self.generator.role.map(|role| Target::nodes(Pick::Role(role)));
-        let caller = if has_point { Target::Caller } else { role.unwrap_or(Target::ANY) };
+        let role = self.generator.role.filter(|_| self.subject.members > 1);
+        let unnamed = role.map_or(Target::ANY, |role| Target::nodes(Pick::Role(role)));
+        let caller = if is_timed { unnamed } else { Target::Caller };
 
         let targets: &[Target] = match self.recipe.strike {
             Strike::Action => &[victim, other],
@@ -131,16 +179,13 @@ impl Composer<'_, '_> {
                 &[caller, cast.leader, Target::ALL, Target::ALL]
             }
             Strike::Crash => {
-                &[caller, caller, caller, victim, victim, cast.leader, cast.leader, Target::ALL]
+                &[caller, caller, caller, victim, victim, victim, cast.leader, Target::ALL]
             }
-            _ => &[caller, victim, cast.leader],
+            _ => &[caller, caller, victim, victim, cast.leader],
         };
-        (if self.recipe.rounds > 2 {
-            self.habit("target", targets)
-        } else {
-            self.generator.one_of(targets)
-        })
-        .into()
+        let deck = Vec::from_iter(targets.iter().map(|target| (*target, 1)));
+        let name = format!("{:?} in {}", self.recipe.strike, self.recipe.state);
+        deal(&name, &deck, self.recipe.strike_turn).choice
     }
 
     /// A time in a window. Much happens in its first moments.
@@ -165,9 +210,8 @@ impl Composer<'_, '_> {
 
         // After a shorter fault, a cluster that only waits for its end passes.
         let must_serve = self.generator.scenario.checks().has_majority_serves();
-        if !self.recipe.is_storm()
-            && self.generator.rng.random_ratio(if must_serve { 15 } else { 1 }, 20)
-        {
+        let share = if must_serve { 0.75 } else { 0.05 };
+        if !self.recipe.is_storm() && stream(self.habits, "outlasts", 0).random_bool(share) {
             return millis(workload.availability_timeout + 2 * workload.deadline);
         }
 
@@ -175,69 +219,65 @@ impl Composer<'_, '_> {
         self.timeouts(self.habit("length", factors))
     }
 
-    /// The call that a strike waits for, in most episodes. The same turn gives the same step.
-    fn point(&mut self, window: &Window, turn: u64) -> Option<Point> {
-        let survey = self.subject.survey;
-        if survey.calls.is_empty()
-            || self.recipe.state == State::Idle
-            || self.habit("is timed", &[true, false, false, false, false, false])
-        {
-            return None;
-        }
-
+    /// The call that a strike at a target waits for. The same turn gives the same step.
+    fn point(&mut self, window: &Window, target: Target, turn: u64) -> Option<Point> {
         let Some(activity) = window.activity else {
             let is_at_reply = self.generator.rng.random_bool(0.5);
             let at_reply = self.acknowledgement().filter(|_| is_at_reply);
-            return at_reply.or_else(|| self.usual_call(Target::ALL, 1));
+            return at_reply.or_else(|| self.usual_call(1));
         };
 
-        let rng = &mut stream(self.habits, "step", turn);
-        let is_of_victim = activity == Activity::CatchUp;
-        let watched = |is_of_victim| if is_of_victim { self.cast.victim } else { Target::ALL };
+        // While the victim catches up, a strike at the caller is one at whichever node helps it.
+        let is_catch_up = activity == Activity::CatchUp;
+        let is_at_helper = is_catch_up && target == Target::Caller && !self.cast.others.is_empty();
+        let mut steps = Vec::from_iter(self.subject.survey.landmarks(activity));
+        steps.retain(|step| !(is_at_helper && step.is_of_victim));
 
         // Nothing tells the steps of a binary protocol apart, and a survey sees only some steps.
+        let rng = &mut stream(self.habits, "step", turn);
         let blind_one_in = if activity == Activity::Recovery { 2 } else { 6 };
-        match landmark(survey, activity, rng).filter(|_| !rng.random_ratio(1, blind_one_in)) {
-            Some(Landmark { kind, count, is_of_victim }) => {
-                let nth = if self.recipe.is_storm() || rng.random_ratio(3, 4) {
-                    1
-                } else {
-                    rng.random_range(1..=*count.min(&4))
-                };
-                Some(Point { node: watched(*is_of_victim).into(), ..kind.point(side(rng), nth) })
+        let step = landmark(self.subject.survey, activity, &steps, rng);
+        let step = step.filter(|_| !rng.random_ratio(1, blind_one_in));
+
+        let point = match step {
+            Some(Landmark { kind, count, .. }) => {
+                let is_first = self.recipe.is_storm() || rng.random_ratio(3, 4);
+                let nth = if is_first { 1 } else { rng.random_range(1..=*count.min(&4)) };
+                kind.point(side(rng), nth)
             }
-            None if activity == Activity::Compaction
-                || (is_of_victim && rng.random_ratio(1, 3)) =>
-            {
+            None if activity == Activity::Compaction || (is_catch_up && rng.random_ratio(1, 3)) => {
                 let call = one_of(&[Call::Rename, Call::Rename, Call::Unlink, Call::Resize], rng);
-                Some(Point::new(side(rng), call, 1, watched(is_of_victim).into()))
+                Point::new(side(rng), call, 1, Target::ALL.into())
             }
             None => {
                 let nth = one_of(&[1, 2, 2, 3, 4, 6, 9, 14], rng);
-                let point = self.usual_call(watched(is_of_victim), nth)?;
-                Some(Point { matching: None, ..point })
+                Point { matching: None, ..self.usual_call(nth)? }
             }
-        }
+        };
+
+        let node = if is_at_helper {
+            Group(self.cast.others.clone())
+        } else if step.map_or(is_catch_up, |step| step.is_of_victim) {
+            self.cast.victim.into()
+        } else {
+            Target::ALL.into()
+        };
+        Some(Point { node, ..point })
     }
 
     /// The moment at which a write is acknowledged.
     pub(super) fn acknowledgement(&mut self) -> Option<Point> {
         let rng = &mut *self.generator.rng;
-        Some(
-            self.subject
-                .survey
-                .acknowledgements
-                .choose(rng)?
-                .point(Side::After, rng.random_range(1..=2)),
-        )
+        let kind = self.subject.survey.acknowledgements.choose(rng)?;
+        Some(kind.point(Side::After, rng.random_range(1..=2)))
     }
 
     /// A call that the system makes while it serves. A sync is as likely as all messages together.
-    fn usual_call(&mut self, watched: Target, nth: u32) -> Option<Point> {
+    fn usual_call(&mut self, nth: u32) -> Option<Point> {
         let rng = &mut *self.generator.rng;
         let by_call = self.subject.survey.usual_calls.chunk_by(|one, other| one.call == other.call);
         let kind: &CallKind = by_call.choose(rng)?.choose(rng)?;
-        Some(Point { node: watched.into(), ..kind.point(side(rng), nth) })
+        Some(kind.point(side(rng), nth))
     }
 
     /// Faults from a subset of all kinds, which may overlap each other and the next rounds.
@@ -265,14 +305,18 @@ impl Composer<'_, '_> {
     }
 }
 
-/// One of the steps of an activity, above all those that no other activity has.
-fn landmark<'a>(survey: &'a Survey, activity: Activity, rng: &mut StdRng) -> Option<&'a Landmark> {
+/// One of some steps of an activity, above all those that no other activity has.
+fn landmark<'a>(
+    survey: &Survey,
+    activity: Activity,
+    all: &[&'a Landmark],
+    rng: &mut StdRng,
+) -> Option<&'a Landmark> {
     // Some of the time, a few renames are as likely as the many lines of a log.
-    let all = survey.landmarks(activity);
     let of_one_call = all.chunk_by(|one, other| one.kind.call == other.kind.call).choose(rng)?;
     let by_call = activity != Activity::Failover && rng.random_ratio(1, 3);
 
-    let weight = |step: &Landmark| {
+    let weight = |step: &&Landmark| {
         // A victim installs a snapshot with the calls of a compaction, but by other code.
         let is_also_in = |other| other != activity && survey.has_step(other, step);
         let is_incidental = if survey.has_step(Activity::Compaction, step) {
@@ -285,7 +329,7 @@ fn landmark<'a>(survey: &'a Survey, activity: Activity, rng: &mut StdRng) -> Opt
         let of_role = if step.kind.pattern.contains("leader") { 3 } else { 1 };
         if is_incidental { 1 } else { 10 * of_role }
     };
-    (if by_call { of_one_call } else { all }).choose_weighted(rng, weight).ok()
+    (if by_call { of_one_call } else { all }).choose_weighted(rng, weight).ok().copied()
 }
 
 fn side(rng: &mut StdRng) -> Side {

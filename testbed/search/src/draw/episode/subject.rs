@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 use testbed::spec::scenario::{
-    Capability, Dimension, DiskFault, FaultKind, Pick, Scenario, Target,
+    Action, Capability, Dimension, DiskFault, FaultKind, Pick, Scenario, Target,
 };
 
 use crate::draw::generator::Generator;
@@ -19,6 +19,10 @@ pub(crate) struct Subject<'a> {
     pub(in crate::draw) survey: &'a Survey,
     /// The kinds of faults that may come at any time.
     pub(in crate::draw) kinds: Vec<FaultKind>,
+    /// The actions among them that have a `heal`.
+    pub(super) lasting_actions: Vec<FaultKind>,
+    /// The faults of disks among them.
+    pub(in crate::draw) mild_disk_faults: Vec<DiskFault>,
     /// The faults that destroy synced data. A run has at most one.
     pub(super) data_losses: Vec<DiskFault>,
     /// Number of the members of a shard, or of the hosts of the service.
@@ -40,10 +44,18 @@ pub(crate) struct Subject<'a> {
 impl<'a> Subject<'a> {
     /// The nodes, in a run whose workload is given.
     pub(super) fn plain(scenario: &Scenario, survey: &'a Survey, kinds: Vec<FaultKind>) -> Self {
+        let mut lasting_actions = kinds.clone();
+        lasting_actions.retain(|kind| match kind {
+            FaultKind::Action(name) => Action::<Target>::of(scenario.system(), name).rule.has_end(),
+            _ => false,
+        });
+
         Self {
             hosts: Target::ALL,
             survey,
             kinds,
+            lasting_actions,
+            mild_disk_faults: Vec::new(),
             data_losses: Vec::new(),
             members: scenario.topology().members().into(),
             knows_leaders: survey.knows_leaders || scenario.variant().always_shows_leader(),
@@ -64,17 +76,18 @@ impl<'a> Subject<'a> {
         survey: &'a Survey,
         hosts: Target,
     ) -> Self {
-        let (data_losses, milder): (Vec<_>, Vec<_>) = repertoire
+        let (data_losses, mild_disk_faults): (Vec<_>, Vec<_>) = repertoire
             .disk_faults_at(scenario, hosts)
             .into_iter()
             .partition(|fault| fault.destroys_data());
         let mut kinds = repertoire.kinds_at(scenario, hosts);
-        kinds.retain(|kind| *kind != FaultKind::Disk || !milder.is_empty());
+        kinds.retain(|kind| *kind != FaultKind::Disk || !mild_disk_faults.is_empty());
 
         let varies = |dimension| repertoire.limits.vary.contains(&dimension);
         let pace = u64::from(survey.pace.max(1));
         let mut subject = Self {
             hosts,
+            mild_disk_faults,
             data_losses,
             may_lose: hosts.is_node() && scenario.can_lose() > 0,
             varies_load: varies(Dimension::Rate) && scenario.workload.load.0.is_empty(),

@@ -12,7 +12,6 @@ use testbed::units::millis;
 
 use super::steps::Step;
 use crate::draw::episode::State;
-use crate::draw::partial_states;
 use crate::draw::points::{PointFault, PointGenerator, Strike};
 use crate::soak::stricter;
 
@@ -56,8 +55,7 @@ pub(super) fn at(
     let power_loss = crash(Side::After, PointFault::PowerLoss);
 
     // A state applies to all power losses of a run, so another one would change a recovery.
-    let has_cut_power = matches!(stage, Stage::In(_))
-        && base.faults.iter().any(|earlier| earlier.fault.cuts_power());
+    let has_cut_power = matches!(stage, Stage::In(_)) && base.cuts_power();
     let chooses_state = stage != Stage::Recovery
         && !has_cut_power
         && base.crash_state.is_none()
@@ -71,7 +69,7 @@ pub(super) fn at(
     if chooses_state {
         // Well-known engines rely on the write that creates their file to be atomic. To tear it
         // is left to the stricter models, so that it does not hide their other failures.
-        let mut states = partial_states(base);
+        let mut states = CrashState::PARTIAL.to_vec();
         if stage == Stage::StartUp && base.disk_model() == DiskModel::Journaled {
             states.retain(|state| *state != CrashState::Torn);
         }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use testbed::cluster::Endpoint;
 use testbed::spec::scenario::{
-    End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault, Side, Target,
+    CrashState, End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault,
+    Side, Target,
 };
 use testbed::workload::limits::PROGRESS;
 use testbed::workload::settings::Setting;
@@ -17,7 +18,7 @@ use super::crashes::{Crash, Stage};
 use super::steps::Step;
 use crate::draw::episode::{State, Subject};
 use crate::draw::points::{PointFault, PointGenerator};
-use crate::draw::{partial_states, rehearsal};
+use crate::draw::rehearsal;
 use crate::pace;
 use crate::planner::Planner;
 use crate::victims;
@@ -189,7 +190,7 @@ fn first_crashes(short: &Scenario, steps: &[&Step], points: &PointGenerator) -> 
     }
 
     if let Some(&step) = steps.first().filter(|_| short.crash_state.is_none()) {
-        for state in partial_states(short) {
+        for state in CrashState::PARTIAL {
             crashes.extend(
                 crash(step, Side::After, PointFault::PowerLoss).map(|crash| crash.leaving(state)),
             );
