@@ -127,6 +127,16 @@ impl Survey {
         self.landmarks(activity).iter().any(|known| known.kind == step.kind)
     }
 
+    /// Whether the nodes compact their logs, or take special steps for one that is behind.
+    pub(crate) fn has_snapshots(&self) -> bool {
+        // The victim may merely tell the others that it no longer leads.
+        let is_special = |step: &Landmark| {
+            let is_message_of_victim = step.is_of_victim && step.kind.call == Call::Send;
+            !is_message_of_victim && !self.has_step(Activity::Failover, step)
+        };
+        self.compacts_after.is_some() || self.landmarks(Activity::CatchUp).iter().any(is_special)
+    }
+
     /// Watches a first run of a system whose failovers take these times.
     pub(crate) fn take(
         backend: &dyn Backend,

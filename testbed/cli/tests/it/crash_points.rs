@@ -131,7 +131,8 @@ fn failure_that_needs_no_stricter_model_counts() {
     );
     site.script("journal.py", include_str!("../nodes/journal.py"));
 
-    let ended = site.line("soak x.toml --runs 60 --fail-fast --shrink 0 --start 1 -w set --bin ./journal.py -- no-sync");
+    let soak = "soak x.toml --runs 60 --fail-fast --shrink 0 --start 1 -w set";
+    let ended = site.line(&format!("{soak} --bin ./journal.py -- no-sync"));
     ended.fails(&["no_lost_write"], &[]);
     let replay = ended.after("test a fix: ").replacen(" run ", " replay ", 1);
     site.line(&replay).fails(&["no_lost_write"], &[]);

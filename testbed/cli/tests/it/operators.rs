@@ -43,6 +43,13 @@ fn action_of_nats_takes_effect() {
 }
 
 #[test]
+#[ignore = "nightly, needs servers"]
+fn action_of_zookeeper_takes_effect() {
+    let action = "demote = 'follower'\n[cluster]\nvariant = 'reconfig'";
+    takes_effect("zookeeper", action, "Peer state changed: observing");
+}
+
+#[test]
 #[ignore = "nightly, needs databases"]
 fn actions_of_postgres_take_effect() {
     for system in ["postgres", "postgres-standby"] {

@@ -114,8 +114,10 @@ fn dependency_stalls_stays_away_for_minutes_and_fails_many_times() {
     let all = drawn_for_application();
     let lasts = |kind, seconds| {
         all.iter().flat_map(|drawn| &drawn.faults).any(|scheduled| {
-            let is_long = matches!(scheduled.end, End::Until(end) if (end - scheduled.due()).as_secs() >= seconds);
-            is_long && scheduled.fault.kind() == kind && !scheduled.fault.targets()[0].0[0].is_node()
+            let End::Until(end) = scheduled.end else { return false };
+            (end - scheduled.due()).as_secs() >= seconds
+                && scheduled.fault.kind() == kind
+                && !scheduled.fault.targets()[0].0[0].is_node()
         })
     };
     assert!(lasts(FaultKind::Pause, 3));

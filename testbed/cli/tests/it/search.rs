@@ -167,12 +167,19 @@ fn correct_programs_pass_and_the_summary_says_what_was_tested() {
 #[ignore = "nightly, needs Go and Node.js and Java"]
 fn finds_most_of_a_sample_of_the_benchmark() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../search/benchmark/measure.py");
-    let bugs =
-        "pre-vote restore-keeps transfer-never installed-snapshot commits-unmatched reads-before";
-    let bugs = bugs.replace(' ', " known/raft/");
+    let bugs = [
+        "known/raft/pre-vote",
+        "known/raft/restore-keeps",
+        "known/raft/transfer-never",
+        "known/raft/installed-snapshot",
+        "known/raft/commits-unmatched",
+        "known/raft/reads-before",
+        "known/jobs/leaks",
+        "known/jobs/requeue",
+    ];
 
     // Tests have a slower build than the benchmark.
-    let command = format!("'{script}' known/raft/{bugs} --starts 1 --limit 240 --at-least 5");
+    let command = format!("'{script}' {} --starts 1 --limit 240 --at-least 6", bugs.join(" "));
     Site::new().shell(&command).assert(0, &[]);
 }
 
@@ -189,6 +196,29 @@ fn only_new_disks_lose_the_files_of_the_first_start() {
     site.line(run).fails(&["node_stopped"], &[]);
     edit(&site, "x.toml", "name = 'x'", "name = 'x'\nold_disks = true");
     site.line(run).assert(0, &[]);
+}
+
+/// Regression: under the default model, no crash kept the name of a new file without its data.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn finds_a_file_that_is_renamed_before_its_sync() {
+    let site = journal();
+    let id = "if not os.path.exists('id'):\n    \
+                  open('new', 'w').write('1'); os.rename('new', 'id'); os.fsync(open('id'))\n\
+              int(open('id').read())\n";
+    edit(&site, "journal.py", "elements = recover()\n", &format!("{id}elements = recover()\n"));
+    finds(&site, "x.toml --crash-points --shrink 0 --bin ./journal.py -- none", &["ValueError"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn slow_launcher_is_named_with_its_remedy() {
+    let site = journal();
+    site.shell("mkdir shims").assert(0, &[]);
+    site.script("shims/python3", "#!/bin/sh\nexec /usr/bin/python3 \"$@\"\n");
+
+    let soak = "splitbrain soak x.toml --runs 1 --bin ./journal.py -- none";
+    site.shell(&format!("PATH=$PWD/shims:$PATH {soak}")).assert(0, &["python3 is a shim"]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_plan};
-use testbed::spec::scenario::{Call, CrashState, Scenario, Target};
+use testbed::spec::scenario::{Call, Scenario, Target};
 
 use self::crashes::{Crash, Stage};
 use self::runs::Listing;
@@ -202,14 +202,10 @@ impl<'a> CrashPoints<'a> {
         let scenario = crash.as_ref().map_or(base.clone(), |crash| Arc::new(crash.added_to(base)));
         let crash_point = Some(CrashPoint { number, is_first_of_kind });
         let trial = Trial { crash_point, ..Trial::new(index, Plan::new(scenario, self.seed)) };
-        let Some(crash) = crash.as_ref().filter(|crash| crash.is_strict) else {
-            return Some(trial);
-        };
-
-        // Its state may be one that is left to the stricter models. Other points try the rest.
-        let own = Scenario { crash_state: Some(CrashState::Nothing), ..crash.added_to(base) };
-        let under_own_model = Some(Plan::new(own, self.seed));
-        Some(Trial { under_own_model, ..trial.under_strictest_model() })
+        Some(match crash {
+            Some(crash) if crash.is_strict => trial.under_strictest_model(crash.state),
+            _ => trial,
+        })
     }
 
     /// The number of a point of this slice among those of all slices.

@@ -4,6 +4,8 @@
 //! system. So it is listed apart, and does not change the outcome of the soak. Such a trial is
 //! repeated under the chosen model only if it does not pass.
 
+use std::sync::Arc;
+
 use rand::Rng as _;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
@@ -11,7 +13,7 @@ use testbed::plan::Plan;
 use testbed::run::redaction::Redaction;
 use testbed::run::result::SeedReport;
 use testbed::seed::stream;
-use testbed::spec::scenario::Scenario;
+use testbed::spec::scenario::{CrashState, Scenario};
 use testbed::spec::system::DiskModel;
 
 use super::findings::Triage;
@@ -43,15 +45,21 @@ impl Trial {
         {
             return self;
         }
-        self.under_strictest_model()
+        self.under_strictest_model(rng.random_ratio(1, 3).then_some(CrashState::Sizes))
     }
 
-    /// The same trial under that model.
-    pub(super) fn under_strictest_model(self) -> Self {
-        let own = self.plan;
-        let strict =
-            Scenario { disk_model: Some(DiskModel::Strict), ..Scenario::clone(&own.scenario) };
-        Self { plan: Plan::new(strict, own.seed), under_own_model: Some(own), ..self }
+    /// The same trial under that model, and with a state that is left to the stricter ones.
+    pub(super) fn under_strictest_model(self, state: Option<CrashState>) -> Self {
+        let mut own = Arc::unwrap_or_clone(self.plan.scenario);
+        let crash_state = state.or(own.crash_state);
+        let strict = Scenario { disk_model: Some(DiskModel::Strict), crash_state, ..own.clone() };
+
+        // Its own state may spare data that the chosen model can lose, too.
+        if state.is_some() {
+            own.crash_state = Some(CrashState::Nothing);
+        }
+        let seed = self.plan.seed;
+        Self { plan: Plan::new(strict, seed), under_own_model: Some(Plan::new(own, seed)), ..self }
     }
 }
 

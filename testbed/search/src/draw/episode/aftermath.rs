@@ -7,8 +7,8 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::Rng as _;
-use testbed::spec::scenario::FaultKind::{self, Kill, Partition, Pause, PowerLoss};
-use testbed::spec::scenario::{End, Fault, Group, Point, ScheduledFault, Target};
+use testbed::spec::scenario::FaultKind::{self, Kill, Partition, Pause, PowerLoss, SlowDisk};
+use testbed::spec::scenario::{End, Fault, Group, MachineFault, Point, ScheduledFault, Target};
 
 use super::state::{ABSENCES, CRASHES};
 use super::{BRIEF_MS, BUSY_RATE, Composer, State, Subject, Window};
@@ -179,15 +179,30 @@ impl Composer<'_, '_> {
     }
 
     fn restart_all(&mut self, point: Option<Point>) -> u64 {
-        let Some(kind) = self.habitual_kind(&CRASHES) else { return self.now_ms };
-        let fault = self.aimed(kind, Target::ALL.into());
-
-        // Some write must come for the point, and the others keep the disks busy.
+        let kinds = [&CRASHES[..], &[PowerLoss; 8]].concat();
+        let Some(kind) = self.habitual_kind(&kinds) else { return self.now_ms };
         let start = self.now_ms..self.now_ms + if point.is_some() { SECOND_MS } else { BRIEF_MS };
+        let mut downtimes_ms = vec![(Target::ALL, SECOND_MS)];
+
         if point.is_some() {
+            // Some write must come for the point, and the others keep the disks busy.
             self.set_rate(start.clone(), BUSY_RATE);
+            if self.subject.allows(SlowDisk) && self.generator.rng.random_ratio(3, 4) {
+                let slow = MachineFault::SlowDisk(self.generator.timeout_times(&[0.01, 0.03]));
+                self.add(between(Fault::Machine(Target::ALL.into(), slow), start.start, start.end));
+            }
+
+            // The leader would give the others back what they have lost.
+            let has_heirs = self.subject.knows_leaders && self.cast.others.len() > 1;
+            if has_heirs && kind == PowerLoss {
+                downtimes_ms.push((self.cast.leader, SECOND_MS + 2 * self.failover_ms));
+            }
         }
-        self.add(ScheduledFault { point, ..waiting(fault, start.clone(), SECOND_MS) });
+
+        for (target, downtime_ms) in downtimes_ms {
+            let crash = waiting(self.aimed(kind, target.into()), start.clone(), downtime_ms);
+            self.add(ScheduledFault { point: point.clone(), ..crash });
+        }
 
         // The requests meet the first leader, too.
         self.now_ms = start.end + SECOND_MS + self.failover_ms / 2;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use testbed::spec::scenario::{Capability, Fault, LinkConditions, MachineFault, Target};
+use testbed::spec::scenario::{Capability, Fault, FaultKind, LinkConditions, MachineFault, Target};
 
 use super::strike::Strike;
 use super::{Aftermath, Composer, State};
@@ -46,10 +46,7 @@ impl Composer<'_, '_> {
         let (of_links, of_disks, of_threads) = match self.recipe.state {
             State::LostData | State::Outage => return,
             State::Contention => (1.0, 0.4, 1.0),
-            _ if self.recipe.aftermath == Aftermath::Restart && !self.recipe.is_storm() => {
-                (0.2, 0.6, 0.2)
-            }
-            State::Failover => (0.65, 0.1, 0.1),
+            State::Failover => (0.75, 0.1, 0.1),
             State::Behind | State::CatchingUp => (0.2, 0.1, 0.05),
             _ if self.recipe.strike == Strike::Crash => (0.2, 0.6, 0.3),
             _ => (0.3, 0.3, 0.2),
@@ -77,7 +74,11 @@ impl Composer<'_, '_> {
     fn conditions(&mut self) -> LinkConditions {
         let has = |capability| self.subject.capabilities.contains(&capability);
         let generator = &mut *self.generator;
-        if has(Capability::LateCopies) && generator.rng.random_ratio(1, 5) {
+
+        // Late copies go around partitions, so no node would be cut off.
+        let mut faults = self.episode.faults.iter();
+        let has_cut = faults.any(|(_, drawn)| drawn.fault.kind() == FaultKind::Partition);
+        if has(Capability::LateCopies) && !has_cut && generator.rng.random_ratio(1, 3) {
             let late_copy = Some(generator.timeout_times(&[0.5, 1.5, 3.0, 6.0]));
             return LinkConditions { late_copy, ..LinkConditions::default() };
         }

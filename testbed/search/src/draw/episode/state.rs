@@ -27,6 +27,11 @@ const SURGES: [(u32, u32); 5] = [(40, 40), (USUAL_SURGE, 30), (400, 15), (2_500,
 const USUAL_SURGE: u32 = 120;
 const SURGE_MAX_MS: u64 = 15_000;
 
+/// The lengths of the faults of a storm, in timeouts, and their periods in percent of that. Short
+/// ones overlap, since one heartbeat between them would keep the leader in place.
+const STORM_RHYTHMS: [(f64, u64); 7] =
+    [(1.0, 80), (1.0, 90), (1.3, 80), (1.3, 90), (1.7, 90), (2.3, 130), (3.0, 80)];
+
 /// A wait that outlasts most periodic tasks, and the write-back of Linux.
 const LONG_WAIT_MS: u64 = 40_000;
 
@@ -112,12 +117,7 @@ impl State {
         let on_its_own = if subject.is_replicated() || subject.is_of_application { 1 } else { 3 };
 
         // Without snapshots, a node catches up by the code that replicates any write.
-        let has_snapshots = subject.survey.compacts_after.is_some()
-            || subject
-                .survey
-                .landmarks(Activity::CatchUp)
-                .iter()
-                .any(|step| !subject.survey.has_step(Activity::Failover, step));
+        let has_snapshots = subject.survey.has_snapshots();
 
         match self {
             Self::LostData => 2 * u64::from(!subject.data_losses.is_empty()),
@@ -282,8 +282,9 @@ impl Composer<'_, '_> {
     /// Takes the leader away. In a storm, the next one may go before this one is back.
     fn failover(&mut self, round: u64) -> Window {
         let (length_ms, period_ms) = if self.recipe.is_storm() {
-            let length_ms = self.timeouts(self.habit("length", &[1.0, 1.0, 1.3, 1.3, 1.7, 3.0]));
-            (length_ms, length_ms * self.habit("period", &[8, 8, 10, 10, 15, 20, 20]) / 10)
+            let (length, period_percent) = self.habit("rhythm", &STORM_RHYTHMS);
+            let length_ms = self.timeouts(length);
+            (length_ms, length_ms * period_percent / 100)
         } else {
             let length_ms = self.failover_ms * 3 / 2 + self.timeouts(1.0);
             (length_ms, length_ms)
