@@ -13,6 +13,7 @@ use std::{env, io, thread};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
+use testbed::judge::{Judge, Outcome};
 use testbed::paths::Cache;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
@@ -20,6 +21,7 @@ use testbed::run::redaction::Redaction;
 use testbed::run::repeat::hash;
 use testbed::run::repeat::suspects::is_of_kernel;
 use testbed::run::result::{Failure, RunResult};
+use testbed::run::runner::run_checked;
 use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Capability, Scenario};
 
@@ -85,6 +87,19 @@ impl<'a> Observer<'a> {
         // A backend needs a new thread for each run.
         let result = thread::scope(|scope| scope.spawn(|| self.backend.run_aside(plan)).join());
         let result = result.unwrap_or_default();
+        self.note_inputs(&result);
+        result
+    }
+
+    /// The same with all checks.
+    pub(crate) fn judge(&mut self, plan: &Plan) -> (Outcome, RunResult) {
+        let (report, result) = run_checked(self.backend, plan, || self.backend.run_aside(plan));
+        self.note_inputs(&result);
+        (Judge::of(&plan.scenario).run(&report).outcome, result)
+    }
+
+    /// Keeps of a run only what it has depended on.
+    fn note_inputs(&mut self, result: &RunResult) {
         result.discard_data();
 
         let is_cut_short = result.failures.iter().any(|failure| {
@@ -97,7 +112,6 @@ impl<'a> Observer<'a> {
             }
             _ => self.inputs = None,
         }
-        result
     }
 }
 

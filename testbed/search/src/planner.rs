@@ -9,7 +9,7 @@ use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
 use crate::draw::{self, Intent, periodic};
 use crate::pace::{self, Failovers};
 use crate::repertoire::Repertoire;
-use crate::survey::Survey;
+use crate::survey::{Survey, patient_tour};
 
 /// Makes the plans of one file on one backend. All its seeds share one survey.
 pub struct Planner<'a> {
@@ -78,6 +78,12 @@ impl<'a> Planner<'a> {
     #[must_use]
     pub fn drawn_names(&self) -> Vec<String> {
         self.file.random().map(|_| self.repertoire.names(&self.file.scenario)).unwrap_or_default()
+    }
+
+    /// The run of the survey, if the system has failed in it.
+    pub(crate) fn failed_tour(&self) -> Option<Plan> {
+        let tour = || patient_tour(&self.file.scenario, &self.repertoire, self.failovers());
+        self.survey()?.has_failed.then(tour)
     }
 
     /// Surveys the system, unless that has been done. `None` if no generator would use the result.

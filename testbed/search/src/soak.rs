@@ -127,6 +127,9 @@ struct CrashPoint {
 }
 
 impl Trial {
+    /// The number of one that repeats the tour of a survey, besides those that were asked for.
+    const OF_SURVEY: u64 = u64::MAX;
+
     fn new(number: u64, plan: Plan) -> Self {
         Self { number, plan, under_own_model: None, intents: Vec::new(), crash_point: None }
     }

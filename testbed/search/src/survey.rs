@@ -23,6 +23,7 @@ use checker::{Event, EventKind};
 use serde::{Deserialize, Serialize};
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
+use testbed::judge::Outcome;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::RunResult;
@@ -55,6 +56,8 @@ const STEADY: Range<Duration> = Duration::from_millis(1_500)..CALM;
 /// The time in which an application shows its steps. Before it, pools open their connections.
 const STEPS: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(6);
 
+const TOUR_SEED: u64 = 0;
+
 /// What is known about a system from watching it. Its times are divided by the pace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Survey {
@@ -78,6 +81,8 @@ pub struct Survey {
     pub any_majority_serves: bool,
     /// Whether stdio nodes have shown that they know deletes.
     pub has_deletes: bool,
+    /// Whether the system has failed in the tour, which may only have lacked patience.
+    pub has_failed: bool,
     /// The factor by which its runs are stretched.
     pub pace: u32,
     /// The messages that only one node sends while all is calm.
@@ -149,11 +154,11 @@ impl Survey {
         }
 
         let pace = pace::factor(scenario, failovers);
-        let tour =
-            Tour::new(scenario, repertoire, failovers.get(&Target::ALL).map(|time| *time / pace));
-        let plan = Plan::new(pace::stretched(tour.scenario.clone(), pace), 0);
+        let tour = Tour::new(scenario, repertoire, failovers);
+        let plan = Plan::new(pace::stretched(tour.scenario.clone(), pace), TOUR_SEED);
         let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
-            let result = at_usual_pace(observer.run(&plan), pace);
+            let (outcome, result) = observer.judge(&plan);
+            let result = at_usual_pace(result, pace);
             let of_service = |service| (service, observe(&tour, &result, service));
 
             let steps_until =
@@ -167,6 +172,7 @@ impl Survey {
             let survey = Self {
                 steps,
                 repair_steps,
+                has_failed: outcome == Outcome::Fail,
                 of_services: victims::services(scenario).map(of_service).collect(),
                 has_deletes: tries_deletes(observer, scenario, pace),
                 pace,
@@ -196,6 +202,19 @@ impl Survey {
             self.timeouts.push(failover);
         }
     }
+}
+
+/// The tour of a survey as a run whose verdict counts.
+pub(crate) fn patient_tour(
+    scenario: &Scenario,
+    repertoire: &Repertoire,
+    failovers: &Failovers,
+) -> Plan {
+    let tour = Tour::new(scenario, repertoire, failovers).scenario;
+    let mut tour = pace::stretched(tour, pace::factor(scenario, failovers));
+    tour.id.clone_from(&scenario.id);
+    tour.workload.recovery_timeout = scenario.workload.recovery_timeout;
+    Plan::new(tour, TOUR_SEED)
 }
 
 /// Undoes the stretching of a run, for the times that a survey looks at.

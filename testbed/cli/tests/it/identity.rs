@@ -44,6 +44,14 @@ fn silent_crashes_are_told_apart_by_their_instructions() {
     site.line("soak 1.toml 2.toml 3.toml 4.toml -s db.toml --start 1 --runs 8 -j 1 -- sleep 2")
         .fails(&["node_stopped"], &[]);
     assert_eq!(found(&site).len(), 4, "{:?}", found(&site));
+
+    // Regression: in a static program, all calls of `abort` had the name of the C library's code.
+    for flags in ["-static", "-static -s"] {
+        site.shell(&format!("rm -r runs && cc {flags} -o db db.c")).assert(0, &[]);
+        site.line("soak 3.toml 4.toml -s db.toml --start 1 --runs 2 -j 1 --shrink 0 -- sleep 2")
+            .fails(&["node_stopped"], &[]);
+        assert_eq!(found(&site).len(), 2, "{flags}: {:?}", found(&site));
+    }
 }
 
 #[test]

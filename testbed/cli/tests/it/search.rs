@@ -210,6 +210,38 @@ fn finds_a_file_that_is_renamed_before_its_sync() {
     finds(&site, "x.toml --crash-points --shrink 0 --bin ./journal.py -- none", &["ValueError"]);
 }
 
+/// Redis with one action, and no fault that restarts it.
+fn redis_with_action(command: &str) -> Site {
+    let site = Site::new();
+    let system = format!(
+        "nodes = 1\npromises = ['linearizable']\ntolerates = ['pause', 'tidy']\n\
+         client.builtin = 'redis'\nactions.tidy = {{ title = 'x', run = '{command}' }}\n\
+         process = [{{ run = 'exec redis-server --protected-mode no --dir {{dir}}/data' }}]"
+    );
+    site.write("mine.toml", &system);
+    site
+}
+
+/// Regression: a soak passed although its survey had seen the system fail.
+#[test]
+#[ignore = "long, needs servers"]
+fn failure_in_the_survey_counts() {
+    let site = redis_with_action("redis-cli -h {ip} flushall");
+    for start in 1..=3 {
+        let ended = site.line(&format!("soak -s mine.toml --start {start} --runs 1 --shrink 0"));
+        ended.assert(1, &[]);
+        site.line(ended.after("replay: ")).assert(1, &[]);
+    }
+}
+
+#[test]
+#[ignore = "long, needs servers"]
+fn action_that_never_works_is_named() {
+    redis_with_action("sleep 1; exit 75")
+        .line("soak random -s mine.toml --start 1 --runs 10")
+        .assert(0, &["tidy, whose command has failed"]);
+}
+
 #[test]
 #[ignore = "long, needs virtual time"]
 fn slow_launcher_is_named_with_its_remedy() {

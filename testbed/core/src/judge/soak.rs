@@ -45,6 +45,8 @@ pub struct SoakCounts {
     pub crash_points_missed: u64,
     /// Whether the faults should have caused failovers, and none was seen.
     pub lacks_failover: bool,
+    /// Whether its survey has failed, and no other run has shown whether that counts.
+    pub has_suspect_survey: bool,
 }
 
 /// The runs of one workload.
@@ -114,6 +116,9 @@ impl SoakCounts {
     pub fn doubt(&self) -> Option<String> {
         if self.runs == 0 {
             return Some("no run has ended".to_owned());
+        }
+        if self.has_suspect_survey {
+            return Some("the run that observes the system has failed; soak longer".to_owned());
         }
         if self.weak_passes == self.runs {
             return Some("only the seed of a saved failure has run".to_owned());

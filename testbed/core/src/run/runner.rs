@@ -40,7 +40,7 @@ pub fn run_plan(backend: &dyn Backend, plan: &Plan) -> (SeedReport, RunResult) {
 }
 
 /// Calls a backend on a new thread, and checks the result.
-pub(super) fn run_checked(
+pub fn run_checked(
     backend: &dyn Backend,
     &Plan { ref scenario, seed, .. }: &Plan,
     run: impl FnOnce() -> RunResult + Send,

@@ -19,6 +19,10 @@ use crate::planner::Planner;
 use crate::survey::{Activity, Survey};
 use crate::victims;
 
+/// An action that has failed so often, and has never worked, is probably broken. Other faults may
+/// explain a few failures.
+const REFUSALS_MIN: u64 = 3;
+
 /// The part of a tally from which the summary says so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Coverage {
@@ -32,6 +36,8 @@ pub(super) struct Coverage {
     compaction_steps: BTreeSet<CallKind>,
     /// The faults that the system tolerates or defines, whether or not they can be drawn.
     declared: BTreeSet<String>,
+    /// How often the command of each action has failed.
+    refused: BTreeMap<String, u64>,
     /// The nodes, roles and services at which faults can aim.
     targets: BTreeSet<String>,
     /// Those at which one has.
@@ -139,6 +145,10 @@ impl Coverage {
         for event in events.iter().filter_map(FaultEvent::of) {
             let lost = event.nodes().into_iter().filter(|_| event.phase == Phase::Stays);
             self.was_lost.extend(lost.map(|id| (Endpoint::Node(id).to_string(), true)));
+
+            if event.phase == Phase::Missed {
+                *self.refused.entry(scenario.faults[event.index].fault.name()).or_default() += 1;
+            }
         }
 
         let groups = fired.iter().flat_map(|scheduled| scheduled.fault.targets());
@@ -173,7 +183,11 @@ impl Coverage {
 
     /// The titles and the texts of its rows in the summary. `faults` counts how often each of those
     /// that the soak could draw has fired.
-    pub(super) fn rows(&self, faults: &BTreeMap<String, u64>) -> Vec<(&'static str, String)> {
+    pub(super) fn rows(
+        &self,
+        faults: &BTreeMap<String, u64>,
+        writes_files: bool,
+    ) -> Vec<(&'static str, String)> {
         let reached = |counts: &BTreeMap<String, u64>| {
             let some = counts.iter().filter(|(_, runs)| **runs > 0);
             Vec::from_iter(some.map(|(name, runs)| format!("{name} ({runs})")))
@@ -185,11 +199,25 @@ impl Coverage {
             rows.push(("nodes lost", format!("for good in {runs}")));
         }
 
-        let all = self.states.iter().chain(&self.aftermaths).chain(faults);
-        let mut missing = BTreeSet::from_iter(
-            all.filter(|(_, count)| **count == 0).map(|(name, _)| name.clone()),
-        );
+        let mut missing = BTreeSet::new();
+        for name in unreached(&self.states).chain(unreached(&self.aftermaths)) {
+            match faults.get(name) {
+                None => _ = missing.insert(name.clone()),
+                Some(0) => {} // The action itself is missing.
+                Some(_) => _ = missing.insert(format!("a fault during {name}")),
+            }
+        }
+
         let mut gaps = Vec::from_iter(self.gaps.iter().cloned());
+        for name in unreached(faults) {
+            if let Some(&times) = self.refused.get(name).filter(|times| **times >= REFUSALS_MIN) {
+                gaps.push(format!(
+                    "{name}, whose command has failed {times} times; script it to see why"
+                ));
+            } else if writes_files || !name.starts_with("disk-") {
+                missing.insert(name.clone());
+            }
+        }
         if self.compaction_steps.is_empty() && missing.remove(&State::Compaction.to_string()) {
             gaps.push("compactions and snapshots; let them come after about 100 writes".to_owned());
         }
@@ -218,6 +246,11 @@ impl Coverage {
         rows.extend(titled("not tested", gaps));
         rows
     }
+}
+
+/// The names whose count is zero.
+fn unreached(counts: &BTreeMap<String, u64>) -> impl Iterator<Item = &String> {
+    counts.iter().filter(|(_, count)| **count == 0).map(|(name, _)| name)
 }
 
 /// Rows that list some items, as many in each as fit on a screen.

@@ -131,7 +131,7 @@ impl Tally {
         {
             row("leader", changes);
         }
-        for (title, text) in self.coverage.rows(&self.faults) {
+        for (title, text) in self.coverage.rows(&self.faults, self.writes_files != Some(false)) {
             row(title, text);
         }
         if !self.ruts.skipped.is_empty() {

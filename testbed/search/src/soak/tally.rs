@@ -36,6 +36,8 @@ pub struct Tally {
     pub(super) begun: u64,
     /// The numbers of those that have not ended.
     pub(super) open: BTreeSet<u64>,
+    /// Number of the surveys that have failed, and that no trial has repeated.
+    pub(super) suspect_surveys: u64,
 
     /// Number of runs, without those that survey, confirm and shrink.
     pub runs: u64,
@@ -198,8 +200,12 @@ impl Tally {
         if let Some(point) = trial.crash_point {
             self.add_crash_point(point, &trial.plan.scenario, &fired);
         }
-        let (low, high) = self.seeds.unwrap_or((trial.plan.seed, trial.plan.seed));
-        self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
+        if trial.number == Trial::OF_SURVEY {
+            self.suspect_surveys -= 1;
+        } else {
+            let (low, high) = self.seeds.unwrap_or((trial.plan.seed, trial.plan.seed));
+            self.seeds = Some((low.min(trial.plan.seed), high.max(trial.plan.seed)));
+        }
 
         self.tested += Duration::from_nanos(result.history.last().map_or(0, |event| event.time));
         // A function that never succeeds, not even at the end, gets a zero for the judge.
@@ -325,6 +331,7 @@ impl Tally {
             operations: self.operations.clone(),
             faults: self.faults.clone(),
             crash_points_missed: self.crash_points_missed,
+            has_suspect_survey: self.suspect_surveys > 0 && self.distinct.is_empty(),
             lacks_failover: (self.expects_failover && self.leader_changes == 0)
                 || self.failovers_of_services.values().any(|count| *count == 0),
         }

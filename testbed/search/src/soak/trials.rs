@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rand::Rng as _;
 use testbed::error::Error;
+use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::seed::stream;
 use testbed::spec::scenario::{ScenarioFile, ScheduledFault, Target};
@@ -27,6 +28,10 @@ const CRASH_POINT_OF_CLUSTER_ONE_IN: u64 = 5;
 /// Of the seeds that would probably meet a known failure, one in this many runs all the same.
 const RUT_ONE_IN: u32 = 5;
 
+/// Number of the trials that get the chance to show what a survey has met. They are shorter than
+/// its tour, and so easier to shrink.
+const BEFORE_SUSPECTS: u64 = 8;
+
 /// The source of a soak's trials.
 pub(super) struct Trials<'a> {
     config: &'a Config,
@@ -34,6 +39,8 @@ pub(super) struct Trials<'a> {
     lanes: Vec<Lane<'a>>,
     /// The trials that an earlier command has left unfinished.
     interrupted: Vec<u64>,
+    /// The tours of the surveys that have failed.
+    suspects: Vec<Plan>,
     runs_left: u64,
 }
 
@@ -112,7 +119,14 @@ impl<'a> Trials<'a> {
         }
         tally.crash_points = lanes.iter().map(Lane::point_count).sum();
 
+        let mut suspects = Vec::new();
+        if tally.runs == 0 || tally.suspect_surveys > 0 {
+            suspects.extend(of_seeds.iter().filter_map(|planner| planner.failed_tour()));
+        }
+        tally.suspect_surveys = suspects.len() as u64;
+
         Ok(Self {
+            suspects,
             config,
             lanes,
             interrupted: tally.open.iter().copied().collect(),
@@ -129,6 +143,11 @@ impl<'a> Trials<'a> {
         tally: &mut Tally,
         control: &dyn Control,
     ) -> Result<Option<Trial>, Error> {
+        let is_due = tally.begun >= BEFORE_SUSPECTS || self.runs_left == 0;
+        if let Some(tour) = self.suspects.pop_if(|_| is_due && tally.distinct.is_empty()) {
+            return Ok(Some(Trial::new(Trial::OF_SURVEY, tour)));
+        }
+
         let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
         self.runs_left = runs_left;
         if let Some(number) = self.interrupted.pop() {

@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use testbed::spec::scenario::{
-    Action, Call, ConnectionFault, Dimension, Fault, FaultKind, Pick, Point, Scenario,
-    ScheduledFault, Side, Target,
+    Action, Call, ConnectionFault, Dimension, Expectation, Fault, FaultKind, GeneratedFaults, Pick,
+    Point, Scenario, ScheduledFault, Side, Target,
 };
+use testbed::workload::limits::{Limits, PROGRESS};
 
 use super::activities::{Activity, Stop};
 use super::{CALM, STEPS, SURGE_RATE, TIMEOUT_MIN, load_factor};
-use crate::pace::{DEADLINE, VICTIMS_MAX};
+use crate::pace::{self, DEADLINE, Failovers, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
 
@@ -41,17 +42,20 @@ pub(super) struct Tour {
 }
 
 impl Tour {
-    /// The tour of a system whose nodes fail over in this time, if that is known.
-    pub(super) fn new(
-        scenario: &Scenario,
-        repertoire: &Repertoire,
-        failover: Option<Duration>,
-    ) -> Self {
+    /// The tour of a system whose failovers take these times.
+    pub(super) fn new(scenario: &Scenario, repertoire: &Repertoire, failovers: &Failovers) -> Self {
         let mut first = Scenario { id: "survey".to_owned(), old_disks: true, ..scenario.clone() };
         first.workload.duration = CALM;
         first.workload.deadline = DEADLINE;
         first.workload.load.0.clear();
-        // Nobody asks for its verdict, so it need not be patient.
+        first.generated = GeneratedFaults::after(&first);
+
+        // Its load is not the one for which the scenario has bounds.
+        first.limits = Limits::default();
+        first.workload.stated_min_ok = Some(0);
+        first.expect.entry(first.variant).or_default().insert(PROGRESS, Expectation::Any);
+
+        // If it fails, a soak repeats it with patience.
         first.workload.recovery_timeout = Some(first.workload.usual_recovery().min(10 * CALM));
 
         let is_application = victims::is_application(scenario);
@@ -71,6 +75,8 @@ impl Tour {
         tour.idle = tour.at_rate(0.0, IDLE);
         tour.pass(DEADLINE);
 
+        let pace = pace::factor(scenario, failovers);
+        let failover = failovers.get(&Target::ALL).map(|time| *time / pace);
         let outage = failover.map_or(OUTAGE.end, |time| (3 * time).clamp(OUTAGE.start, OUTAGE.end));
         tour.take_nodes_away(repertoire, outage);
 

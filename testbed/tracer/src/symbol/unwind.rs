@@ -17,6 +17,16 @@ use crate::sys;
 /// The beginnings of the names of the libraries that belong to a language.
 const RUNTIMES: [&str; 6] = ["libc.", "libc-", "libc++", "libstdc++", "libgcc_s", "libpthread"];
 
+/// The functions of those libraries that end a program, for one that is linked statically. The
+/// names of their other functions mostly begin with two underscores.
+const ABORTING: [&str; 5] = ["abort", "raise", "gsignal", "pthread_kill", "std::terminate"];
+
+/// Number of the frames that name a crash if nothing tells which belong to `abort` and `assert`.
+const UNNAMED_FRAMES: usize = 7;
+
+/// The instruction `syscall`.
+const SYSCALL: [u8; 2] = [0x0f, 0x05];
+
 /// Maximum number of frames that are looked at.
 const DEPTH_MAX: usize = 32;
 
@@ -32,21 +42,30 @@ struct Frame {
 pub(crate) fn place_of_crash(thread: Pid) -> Option<String> {
     let registers = ptrace::getregs(thread).ok()?;
     let top = Frame { rip: registers.rip, rsp: registers.rsp, rbp: registers.rbp };
-    if !top.is_in_runtime(thread) {
+    let count = if top.is_in_runtime(thread) {
+        2 // The first caller may only be the program's own way to give up.
+    } else if sys::read(thread, Ptr::new(top.rip.wrapping_sub(2))) == Ok(SYSCALL) {
+        UNNAMED_FRAMES // It has sent the signal itself.
+    } else {
         return top.name(thread);
-    }
+    };
 
-    // The first caller may only be the program's own way to give up.
     let frames = std::iter::successors(Some(top), |frame| frame.caller(thread)).take(DEPTH_MAX);
     let own = frames.filter(|frame| !frame.is_in_runtime(thread));
-    let names = Vec::from_iter(own.take(2).filter_map(|frame| frame.name(thread)));
+    let names = Vec::from_iter(own.take(count).filter_map(|frame| frame.name(thread)));
     if names.is_empty() { top.name(thread) } else { Some(names.join(" from ")) }
 }
 
 impl Frame {
     fn is_in_runtime(self, thread: Pid) -> bool {
-        let code = Code::at(thread, self.rip);
-        code.is_some_and(|code| RUNTIMES.iter().any(|name| code.file.starts_with(name)))
+        let is_library = |file: &str| RUNTIMES.iter().any(|name| file.starts_with(name));
+        match Location::of(thread, self.rip) {
+            Location::Function { name, file, .. } => {
+                is_library(&file) || name.starts_with("__") || ABORTING.contains(&&*name)
+            }
+            Location::Stripped { file, .. } => is_library(&file),
+            Location::Generated { .. } => false,
+        }
     }
 
     fn name(self, thread: Pid) -> Option<String> {

@@ -413,8 +413,8 @@ impl Failure {
                 format!("fault {fault} had no effect ({what}): {why}")
             }
             Self::NoDrawnFault { drawn } => format!(
-                "no drawn fault found its target in time ({drawn} drawn); check the roles of the \
-                 system, or let the faults last longer"
+                "no drawn fault found its target in time ({drawn} drawn); let the faults last \
+                 longer, or check the roles if the system has any"
             ),
             Self::FaultFailed { why } => format!("a fault could not be injected or healed: {why}"),
             Self::StepMissed { step, what, why } => {

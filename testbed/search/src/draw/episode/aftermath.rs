@@ -33,7 +33,7 @@ pub(crate) enum Aftermath {
 impl Aftermath {
     pub(crate) fn deck(subject: &Subject<'_>) -> [(Self, u64); 4] {
         let has_peers = subject.hosts.is_node() && (subject.is_replicated() || subject.may_lose);
-        let has_elections = has_peers && subject.is_replicated() && subject.members > 2;
+        let has_elections = has_peers && subject.may_fail_over() && subject.members > 2;
         [
             (Self::Nothing, if subject.is_of_application { 3 } else { 2 }),
             (Self::Needed, subject.weight_with(&ABSENCES, 3 * u64::from(has_peers))),

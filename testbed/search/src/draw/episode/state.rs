@@ -129,6 +129,9 @@ impl State {
             Self::Compaction if !subject.varies_load => 0,
             Self::Compaction if subject.survey.compacts_after.is_none() => 1,
             Self::Compaction => on_its_own + u64::from(!is_service),
+            Self::Failover if !subject.may_fail_over() => 0,
+            // Two nodes hold no elections.
+            Self::Failover if subject.members == 2 => of_absence(4, 0),
             Self::Failover => of_absence(if has_snapshots { 9 } else { 18 }, 0),
             Self::Behind => of_absence(2, 1),
             Self::CatchingUp => of_absence(if has_snapshots && !is_service { 10 } else { 3 }, 1),
@@ -136,7 +139,7 @@ impl State {
             Self::Recovery => subject.weight_with(&CRASHES, 3 - u64::from(is_service)),
             Self::Action(_) if is_service => 1,
             Self::Action(name) if subject.lasting_actions.contains(&FaultKind::Action(name)) => 4,
-            Self::Action(_) => on_its_own.min(2),
+            Self::Action(_) => 1 + u64::from(subject.members < 3),
         }
     }
 

@@ -7,7 +7,7 @@ use testbed::spec::scenario::{
 
 use crate::draw::generator::Generator;
 use crate::repertoire::Repertoire;
-use crate::survey::Survey;
+use crate::survey::{Activity, Survey};
 use crate::victims;
 
 /// The longest workload that a file may state, less some time for its quiet period.
@@ -130,6 +130,15 @@ impl<'a> Subject<'a> {
     /// Whether the hosts are likely to be replicas of each other.
     pub(crate) fn is_replicated(&self) -> bool {
         self.members > 1 && (self.knows_leaders || !self.is_of_application || !self.hosts.is_node())
+    }
+
+    /// Whether one of them may take over from another. It is assumed if no calls were seen.
+    pub(super) fn may_fail_over(&self) -> bool {
+        let survey = self.survey;
+        let has_reacted =
+            !survey.timeouts.is_empty() || !survey.landmarks(Activity::Failover).is_empty();
+        let is_watched = self.hosts.is_node() && !survey.calls.is_empty();
+        self.is_replicated() && (self.knows_leaders || has_reacted || !is_watched)
     }
 
     /// Whether a run may last minutes, since nobody has to wait for them.
