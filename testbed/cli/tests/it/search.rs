@@ -180,7 +180,7 @@ fn finds_most_of_a_sample_of_the_benchmark() {
 
     // Tests have a slower build than the benchmark.
     let command = format!("'{script}' {} --starts 1 --limit 240 --at-least 6", bugs.join(" "));
-    Site::new().shell(&command).assert(0, &[]);
+    Site::new().shell(&format!("PATH=$PWD/bin:$PATH {command}")).assert(0, &[]);
 }
 
 /// Regression: a file that the first start had not synced ended nearly every run.
@@ -249,7 +249,7 @@ fn slow_launcher_is_named_with_its_remedy() {
     site.shell("mkdir shims").assert(0, &[]);
     site.script("shims/python3", "#!/bin/sh\nexec /usr/bin/python3 \"$@\"\n");
 
-    let soak = "splitbrain soak x.toml --runs 1 --bin ./journal.py -- none";
+    let soak = "bin/splitbrain soak x.toml --start 1 --runs 1 --bin ./journal.py -- none";
     site.shell(&format!("PATH=$PWD/shims:$PATH {soak}")).assert(0, &["python3 is a shim"]);
 }
 
