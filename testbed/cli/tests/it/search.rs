@@ -234,6 +234,21 @@ fn failure_in_the_survey_counts() {
     }
 }
 
+/// Regression: ZooKeeper failed a run, since it was still backing off after a long partition.
+#[test]
+#[ignore = "long, needs servers"]
+fn heal_waits_for_a_system_that_recovers_late() {
+    let site = redis_with_action("true");
+    let heal = "sleep 10; [ $(redis-cli -h {ip} incr attempts) -gt 8 ] || exit 75";
+    edit(&site, "mine.toml", "run = 'true'", &format!("run = 'true', heal = '{heal}'"));
+    site.write(
+        "x.toml",
+        "name = 'x'\nworkload = { duration = '2s', min_ok = 1 }\n\
+         fault = [{ at = '1s', tidy = 'any' }]",
+    );
+    site.line("run x.toml -s mine.toml --seed 1").assert(0, &[]);
+}
+
 #[test]
 #[ignore = "long, needs servers"]
 fn action_that_never_works_is_named() {

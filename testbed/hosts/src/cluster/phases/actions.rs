@@ -26,11 +26,13 @@ const NOT_DONE: i32 = 3;
 /// Pause before `heal` is tried again, if another fault may have made it fail.
 const HEAL_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// One of the two commands of an action.
+/// Which command of an action runs, and why.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Run,
     Heal,
+    /// The `heal` after a `run` that has failed. It may never succeed.
+    HealInCase,
 }
 
 #[async_trait]
@@ -106,7 +108,7 @@ impl ServerCluster {
         let rule = layout.system().actions.get(&action.name).expect("all variants have its entry");
         let command = match step {
             Step::Run => &rule.run,
-            Step::Heal => &rule.heal,
+            Step::Heal | Step::HealInCase => &rule.heal,
         };
         let Some(command) = command else { return FaultResult::Fired };
 
@@ -114,12 +116,14 @@ impl ServerCluster {
         let recovery = layout.scenario().workload.usual_recovery();
         let start_by = match step {
             Step::Run => now + nemesis.start_timeout(index),
-            Step::Heal => now + nemesis.time_left() + recovery,
+            // It may need a system that has recovered, so it waits as long as the final reads do.
+            Step::Heal => now + nemesis.time_left() + nemesis.record().patience.limit.max(recovery),
+            Step::HealInCase => now + nemesis.time_left() + recovery,
         };
         let done_by = match step {
             Step::Run if rule.is_command() => now + nemesis.time_until(scheduled.end),
             Step::Run => now + recovery,
-            Step::Heal => start_by,
+            Step::Heal | Step::HealInCase => start_by,
         };
 
         // Without a target, any member gives the action of a service its placeholders.
@@ -163,7 +167,7 @@ impl ServerCluster {
                 _ if is_excused && step == Step::Run => {
                     // A command that has timed out may still have had its effect. If it has had
                     // none, `heal` may well fail.
-                    Box::pin(self.run_action(nemesis, index, action, Step::Heal)).await;
+                    Box::pin(self.run_action(nemesis, index, action, Step::HealInCase)).await;
                     FaultResult::Skipped
                 }
                 _ if is_excused && Instant::now() + HEAL_AGAIN_AFTER < start_by => {
