@@ -23,7 +23,8 @@ use testbed::run::repeat::suspects::is_of_kernel;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::run_checked;
 use testbed::run::subject::Subject;
-use testbed::spec::scenario::{Capability, Scenario};
+use testbed::spec::scenario::{Capability, Expectation, Scenario};
+use testbed::workload::limits::PROGRESS;
 
 /// Number of entries that are kept, the newest.
 const ENTRIES_MAX: usize = 200;
@@ -113,6 +114,13 @@ impl<'a> Observer<'a> {
             _ => self.inputs = None,
         }
     }
+}
+
+/// The same scenario for a run that may pass however few of its operations succeed.
+pub(crate) fn without_verdict_on_progress(mut scenario: Scenario) -> Scenario {
+    scenario.workload.stated_min_ok = Some(0);
+    scenario.expect.entry(scenario.variant).or_default().insert(PROGRESS, Expectation::Any);
+    scenario
 }
 
 /// The place of a scenario's entry. `None` if its inputs cannot be known.

@@ -179,7 +179,7 @@ fn finds_most_of_a_sample_of_the_benchmark() {
     ];
 
     // Tests have a slower build than the benchmark.
-    let command = format!("'{script}' {} --starts 1 --limit 240 --at-least 6", bugs.join(" "));
+    let command = format!("'{script}' {} --starts 1 --limit 240 --at-least 7", bugs.join(" "));
     Site::new().shell(&format!("PATH=$PWD/bin:$PATH {command}")).assert(0, &[]);
 }
 

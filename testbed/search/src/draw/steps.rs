@@ -116,7 +116,8 @@ fn length_ms(sort: StepFault, rng: &mut StdRng) -> u64 {
 
 /// Whether a fault is likely to do harm at a point. A write does if it is late, missing or
 /// repeated, and a read if its result is stale.
-fn is_likely_to_harm(sort: StepFault, point: &Point) -> bool {
+fn is_likely_to_harm(sort: StepFault, point: Option<&Point>) -> bool {
+    let Some(point) = point else { return false };
     match (&point.matching, &point.reply_to) {
         (Some(request), _) => !is_read(request),
         (_, Some(request)) if sort == HeldRequest => is_read(request),
@@ -213,9 +214,7 @@ pub(super) fn for_command(
     let mut faults: Vec<_> = steps.iter().filter_map(at_step).collect();
 
     if rng.random_ratio(2, 3) {
-        faults.sort_by_key(|fault| {
-            !fault.point.as_ref().is_some_and(|point| is_likely_to_harm(sort, point))
-        });
+        faults.sort_by_key(|fault| !is_likely_to_harm(sort, fault.point.as_ref()));
     }
     faults.truncate(most);
     faults
@@ -301,8 +300,7 @@ impl StepComposer<'_> {
     fn in_repairs(&mut self, at: u64) -> Vec<ScheduledFault> {
         let sort = self.generator.one_of(&[LostReply, ConnectionReset, WorkerKilled, WorkerKilled]);
         let mut strikes = strikes(sort, &self.survey.repair_steps, &self.points);
-        strikes
-            .retain(|strike| strike.point.as_ref().is_some_and(|at| is_likely_to_harm(sort, at)));
+        strikes.retain(|strike| is_likely_to_harm(sort, strike.point.as_ref()));
         strikes.shuffle(self.generator.rng);
         strikes.truncate(IN_REPAIRS_MAX);
 
@@ -334,8 +332,7 @@ impl StepComposer<'_> {
 
         let mut strikes = Vec::new();
         for strike in distinct {
-            let is_likely =
-                strike.point.as_ref().is_some_and(|point| is_likely_to_harm(sort, point));
+            let is_likely = is_likely_to_harm(sort, strike.point.as_ref());
             strikes.extend(vec![strike; if is_likely { LIKELY_TURNS } else { 1 }]);
         }
         strikes.shuffle(self.generator.rng);

@@ -146,8 +146,10 @@ impl Coverage {
             let lost = event.nodes().into_iter().filter(|_| event.phase == Phase::Stays);
             self.was_lost.extend(lost.map(|id| (Endpoint::Node(id).to_string(), true)));
 
-            if event.phase == Phase::Missed {
-                *self.refused.entry(scenario.faults[event.index].fault.name()).or_default() += 1;
+            if event.phase == Phase::Missed
+                && let Some(action) = scenario.faults.get(event.index)
+            {
+                *self.refused.entry(action.fault.name()).or_default() += 1;
             }
         }
 

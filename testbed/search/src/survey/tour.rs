@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use testbed::spec::scenario::{
-    Action, Call, ConnectionFault, Dimension, Expectation, Fault, FaultKind, GeneratedFaults, Pick,
-    Point, Scenario, ScheduledFault, Side, Target,
+    Action, Call, ConnectionFault, Dimension, Fault, FaultKind, GeneratedFaults, Pick, Point,
+    Scenario, ScheduledFault, Side, Target,
 };
-use testbed::workload::limits::{Limits, PROGRESS};
+use testbed::workload::limits::Limits;
 
 use super::activities::{Activity, Stop};
 use super::{CALM, STEPS, SURGE_RATE, TIMEOUT_MIN, load_factor};
+use crate::observer::without_verdict_on_progress;
 use crate::pace::{self, DEADLINE, Failovers, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
@@ -52,8 +53,7 @@ impl Tour {
 
         // Its load is not the one for which the scenario has bounds.
         first.limits = Limits::default();
-        first.workload.stated_min_ok = Some(0);
-        first.expect.entry(first.variant).or_default().insert(PROGRESS, Expectation::Any);
+        first = without_verdict_on_progress(first);
 
         // If it fails, a soak repeats it with patience.
         first.workload.recovery_timeout = Some(first.workload.usual_recovery().min(10 * CALM));

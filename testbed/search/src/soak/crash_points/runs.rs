@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use testbed::cluster::Endpoint;
 use testbed::spec::scenario::{
-    CrashState, End, Expectation, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault,
-    Side, Target,
+    CrashState, End, Fault, FaultKind, Group, MachineFault, Scenario, ScheduledFault, Side, Target,
 };
-use testbed::workload::limits::PROGRESS;
 use testbed::workload::settings::Setting;
 
 use super::crashes::{Crash, Stage};
@@ -19,6 +17,7 @@ use super::steps::Step;
 use crate::draw::episode::{State, Subject};
 use crate::draw::points::{PointFault, PointGenerator};
 use crate::draw::rehearsal;
+use crate::observer::without_verdict_on_progress;
 use crate::pace;
 use crate::planner::Planner;
 use crate::victims;
@@ -102,14 +101,9 @@ pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -
         }
         None => Arc::unwrap_or_clone(planner.plan(seed).scenario),
     };
-    without_verdict_on_progress(base)
-}
 
-/// The first points come before any operation has succeeded.
-fn without_verdict_on_progress(mut base: Scenario) -> Scenario {
-    base.workload.stated_min_ok = Some(0);
-    base.expect.entry(base.variant).or_default().insert(PROGRESS, Expectation::Any);
-    base
+    // The first points come before any operation has succeeded.
+    without_verdict_on_progress(base)
 }
 
 /// The short run that stands in for a scenario with `random`.
