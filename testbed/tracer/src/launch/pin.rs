@@ -1,49 +1,54 @@
 //! Prepares a thread for tracing: a processor and a descriptor table of its own.
 
-use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use nix::libc;
-use parking_lot::Mutex;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
 use crate::watchdog;
 
-/// The number of tracing threads on each processor.
-static PINNED: Mutex<BTreeMap<usize, usize>> = Mutex::new(BTreeMap::new());
-
 thread_local! {
-    static PIN: Pin = Pin::new();
+    static PIN: Option<Seat> = pin();
 }
 
-/// Keeps a thread and its tracees on one processor. They take turns, and waking another processor
-/// for each turn would cost more than the turn.
-struct Pin {
+/// The place of one tracing thread on a processor.
+///
+/// Other processes trace, too, such as the slices of a soak. They all see the name of an abstract
+/// socket, and it vanishes with its owner.
+struct Seat {
     cpu: usize,
+    _name: UnixDatagram,
 }
 
-impl Pin {
-    fn new() -> Self {
-        let mut pinned = PINNED.lock();
-        let allowed = sched_getaffinity(None).unwrap_or_default();
-        let current = sched_getcpu();
-
-        // Among the least used processors, the current one is preferred.
-        let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
-        let load = |cpu: &usize| (pinned.get(cpu).copied().unwrap_or(0), *cpu != current);
-        let cpu = cpus.min_by_key(load).unwrap_or(current);
-
-        let mut only = CpuSet::new();
-        only.set(cpu);
-        let _ = sched_setaffinity(None, &only); // Without it, runs are only slower.
-        *pinned.entry(cpu).or_default() += 1;
-        Self { cpu }
+impl Seat {
+    /// Takes a seat on the first of the least used processors.
+    fn take(cpus: &[usize]) -> io::Result<Self> {
+        for (turn, &cpu) in cpus.iter().cycle().enumerate() {
+            let name = format!("splitbrain/cpu/{cpu}/{}", turn / cpus.len());
+            match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+                bound => return Ok(Self { cpu, _name: bound? }),
+            }
+        }
+        Err(ErrorKind::NotFound.into())
     }
 }
 
-impl Drop for Pin {
-    fn drop(&mut self) {
-        PINNED.lock().entry(self.cpu).and_modify(|count| *count -= 1);
-    }
+/// Keeps this thread and its tracees on one processor. They take turns, and waking another
+/// processor for each turn would cost more than the turn. If that fails, runs are only slower.
+fn pin() -> Option<Seat> {
+    let allowed = sched_getaffinity(None).unwrap_or_default();
+    let current = sched_getcpu();
+    let mut cpus = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)));
+    cpus.sort_by_key(|cpu| *cpu != current);
+    let seat = Seat::take(&cpus).ok();
+
+    let mut only = CpuSet::new();
+    only.set(seat.as_ref().map_or(current, |seat| seat.cpu));
+    let _ = sched_setaffinity(None, &only);
+    seat
 }
 
 /// Pins the calling thread to a processor.
@@ -75,10 +80,28 @@ pub(super) fn pin_thread() {
 /// ```
 #[expect(unsafe_code)]
 pub unsafe fn dedicate_thread() {
-    pin_thread();
+    watchdog::start();
 
     // Containers allow this call, unlike `unshare`.
     let none = u32::MAX as usize;
     // SAFETY: The range has no descriptor, so nothing is closed. The caller keeps the tables apart.
     unsafe { libc::syscall(libc::SYS_close_range, none, none, libc::CLOSE_RANGE_UNSHARE as usize) };
+
+    // In the old table, nobody would ever close the socket of the seat.
+    pin_thread();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seats_are_spread_evenly() {
+        // No real run competes for processors with these numbers.
+        let first = CpuSet::MAX_CPU + 2 * std::process::id() as usize;
+        let take = || Seat::take(&[first, first + 1]).unwrap();
+
+        let seats = [take(), take(), take(), take()];
+        assert_eq!(seats.each_ref().map(|seat| seat.cpu - first), [0, 1, 0, 1]);
+    }
 }
