@@ -100,5 +100,6 @@ pub use self::footprint::{Access, Footprint};
 pub use self::hook::{CallEffect, Effect, Hook};
 pub use self::launch::dedicate_thread;
 pub use self::probe::{probe, probe_network};
+pub use self::symbol::ABORTING_FUNCTIONS;
 pub use self::tracee::Streams;
 pub use self::tracer::{TraceeError, TraceeId, Tracer};

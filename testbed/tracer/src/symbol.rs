@@ -12,6 +12,7 @@ use elf::symbol::SymbolTable;
 use elf::{ElfStream, abi};
 use nix::unistd::Pid;
 
+pub use self::unwind::ABORTING_FUNCTIONS;
 pub(crate) use self::unwind::place_of_crash;
 use crate::mapping::Mapping;
 use crate::sys;

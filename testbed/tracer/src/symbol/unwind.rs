@@ -17,9 +17,10 @@ use crate::sys;
 /// The beginnings of the names of the libraries that belong to a language.
 const RUNTIMES: [&str; 6] = ["libc.", "libc-", "libc++", "libstdc++", "libgcc_s", "libpthread"];
 
-/// The functions of those libraries that end a program, for one that is linked statically. The
-/// names of their other functions mostly begin with two underscores.
-const ABORTING: [&str; 5] = ["abort", "raise", "gsignal", "pthread_kill", "std::terminate"];
+/// The functions with which the runtimes of C and C++ end a program. If that is linked statically,
+/// only their names tell them from its own. Their helpers mostly begin with two underscores.
+pub const ABORTING_FUNCTIONS: [&str; 5] =
+    ["abort", "raise", "gsignal", "pthread_kill", "std::terminate"];
 
 /// Number of the frames that name a crash if nothing tells which belong to `abort` and `assert`.
 const UNNAMED_FRAMES: usize = 7;
@@ -61,7 +62,7 @@ impl Frame {
         let is_library = |file: &str| RUNTIMES.iter().any(|name| file.starts_with(name));
         match Location::of(thread, self.rip) {
             Location::Function { name, file, .. } => {
-                is_library(&file) || name.starts_with("__") || ABORTING.contains(&&*name)
+                is_library(&file) || name.starts_with("__") || ABORTING_FUNCTIONS.contains(&&*name)
             }
             Location::Stripped { file, .. } => is_library(&file),
             Location::Generated { .. } => false,

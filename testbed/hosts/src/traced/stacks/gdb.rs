@@ -5,7 +5,7 @@ use std::io;
 use std::process::Command;
 
 use testbed::run::result::stacks::{Core, StackRequest, ThreadStack};
-use tracer::{Dump, Language};
+use tracer::{ABORTING_FUNCTIONS, Dump, Language};
 
 use super::tool;
 
@@ -29,9 +29,6 @@ const RUNTIME_LIBRARIES: &str = "libc.so libc-2 libpthread ld- libstdc++ libc++ 
                                  libubsan";
 const RUNTIME_FUNCTIONS: &str = "std:: core:: alloc:: panic_abort:: rust_ runtime. __";
 const RUNTIME_SOURCES: &str = "/rustc/ library/ /usr/include/";
-
-/// The same in a program that is linked statically.
-const ABORTING_FUNCTIONS: [&str; 4] = ["abort", "raise", "gsignal", "pthread_kill"];
 
 /// The native stacks of a process.
 pub(super) struct Unwound {
