@@ -3,8 +3,8 @@
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -37,20 +37,21 @@ pub struct Flags {
     options: Options,
 }
 
-static IS_OFFERED: AtomicBool = AtomicBool::new(false);
+/// The path of this program at its start. Once an update has replaced the file, Linux no longer
+/// tells it.
+static OFFERED: OnceLock<PathBuf> = OnceLock::new();
 
 /// Notes that this program has the command `client`. One that only uses the library has not.
 pub fn offer() {
-    IS_OFFERED.store(true, Ordering::Relaxed);
+    if let Ok(path) = std::env::current_exe() {
+        OFFERED.get_or_init(|| path);
+    }
 }
 
 /// The command that starts a client with this config, for a shell.
-///
-/// # Errors
-/// If this program cannot find itself.
-pub fn command(builtin: Builtin, config: &Config) -> io::Result<String> {
-    let is_offered = IS_OFFERED.load(Ordering::Relaxed);
-    let program = if is_offered { std::env::current_exe()? } else { PathBuf::from("splitbrain") };
+#[must_use]
+pub fn command(builtin: Builtin, config: &Config) -> String {
+    let program = OFFERED.get().map_or(Path::new("splitbrain"), PathBuf::as_path);
 
     let options = &config.options;
     let switches = [
@@ -87,7 +88,7 @@ pub fn command(builtin: Builtin, config: &Config) -> io::Result<String> {
         }
     }
 
-    Ok(Vec::from_iter(words.iter().map(|word| quoted(word))).join(" "))
+    Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ")
 }
 
 /// The name of a value on the command line.

@@ -119,7 +119,7 @@ impl ClientProcess {
                 self.layout.in_dir_of(self.layout.scope(self.node), script)
             }
             Source::Builtin(builtin, config) => {
-                format!("exec {}", clients::program::command(*builtin, config)?)
+                format!("exec {}", clients::program::command(*builtin, config))
             }
         };
 
