@@ -178,8 +178,7 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
         });
     }
 
-    // A crash has ended the run, so its node could not answer again.
-    if report.failures.iter().any(|failure| failure.crash().is_some()) {
+    if report.failures.iter().any(prevents_answers) {
         report.verdicts.retain(|(check, _)| *check != Check::from(Promise::AnswersAgain));
     }
 
@@ -193,6 +192,13 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
         // The others may only be its effects.
         report.verdicts.retain(|(check, _)| *check == Check::ASSERTIONS);
     }
+}
+
+/// Whether a failure explains why the final requests got no answers: a crash or a broken client has
+/// ended the run, or a fault was not healed.
+fn prevents_answers(failure: &Failure) -> bool {
+    failure.crash().is_some()
+        || matches!(failure, Failure::FaultFailed { .. } | Failure::Broken { .. })
 }
 
 /// Adds the verdicts and the statistics of a run to its report.
@@ -242,14 +248,7 @@ fn check_stuck_cluster(scenario: &Scenario, history: &History, report: &mut Seed
     let stuck: Vec<Failure> = report.failures.extract_if(.., is_stuck).collect();
     let Some(stuck) = stuck.first() else { return };
 
-    // A node that has exited, or a fault that was not healed, is the cause and says more.
-    let is_cause = |failure: &Failure| {
-        matches!(
-            failure,
-            Failure::NodeStopped { .. } | Failure::FaultFailed { .. } | Failure::Broken { .. }
-        )
-    };
-    if report.failures.iter().any(is_cause) {
+    if report.failures.iter().any(prevents_answers) {
         return;
     }
 
