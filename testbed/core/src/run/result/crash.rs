@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use checker::text::shortened;
+use checker::text::printable;
 use regex_lite::{Captures, Regex};
 
 /// Begins the line of a report that names the faulty instruction.
@@ -141,7 +141,12 @@ impl<'a> Crash<'a> {
             if self.place.is_some() {
                 message = QUOTED.replace_all(&message, "#").into_owned();
             }
-            parts.push(shortened(&message, MESSAGE_CHARS_MAX));
+
+            // Not even the length of the rest may count, since the report has cut a long line, too.
+            if let Some((end, _)) = message.char_indices().nth(MESSAGE_CHARS_MAX) {
+                message.replace_range(end.., "…");
+            }
+            parts.push(printable(&message).into_owned());
         }
         parts.extend(self.place.iter().map(|place| format!("at {place}")));
         parts.join(", ")
@@ -178,7 +183,10 @@ mod tests {
 
     #[test]
     fn crashes_have_one_signature_if_only_their_values_differ() {
-        let bugs = [
+        let long =
+            |offset| format!("{:.300}", format!("| at {offset}, {}", "and so on ".repeat(50)));
+        let bugs: [[&str; 2]; _] = [
+            [&long(7), &long(7000)],
             ["| KeyError: 'k7'", "| started\n| KeyError: 'k12'"],
             ["| ValueError: bad [1, 2]", "| ValueError: bad [-3]"],
             ["|   File \"a.py\", line 3, in load\n|     assert x\n| AssertionError"; 2],
