@@ -227,11 +227,37 @@ fn redis_with_action(command: &str) -> Site {
 #[ignore = "long, needs servers"]
 fn failure_in_the_survey_counts() {
     let site = redis_with_action("redis-cli -h {ip} flushall");
-    for start in 1..=3 {
-        let ended = site.line(&format!("soak -s mine.toml --start {start} --runs 1 --shrink 0"));
+    edit(&site, "mine.toml", "--dir", "--appendonly yes --appendfsync always --dir");
+    for flags in ["--start 1", "--start 2", "--start 3 --crash-points --faults kill,tidy"] {
+        let ended = site.line(&format!("soak -s mine.toml {flags} --runs 1 --shrink 0"));
         ended.assert(1, &[]);
         site.line(ended.after("replay: ")).assert(1, &[]);
     }
+}
+
+/// Regression: the clients of a soak no longer started once our program had been updated.
+#[test]
+#[ignore = "long, needs servers"]
+fn soak_survives_an_update_of_our_program() {
+    let script = "cp bin/splitbrain old; cp old new
+                  ./old soak no-faults -s mine.toml --start 1 --runs 2 --jobs 1 &
+                  while [ ! -d runs/soak ] && kill -0 $!; do sleep 0.01; done
+                  mv new old; wait $!";
+    redis_with_action("true").shell(script).assert(0, &[]);
+}
+
+/// Regression: `answers_again` blamed the server for it.
+#[test]
+#[ignore = "long, needs servers"]
+fn client_that_breaks_before_the_final_reads_is_an_error() {
+    let site = redis_with_action("true");
+    let client = "client.run = '[ $(date +%S) -lt 5 ] && exec splitbrain client redis {ip}:6379'";
+    edit(&site, "mine.toml", "client.builtin = 'redis'", client);
+    site.write(
+        "x.toml",
+        "name = 'x'\nworkload = { duration = '6s', min_ok = 1, load = [{ at = '2s', factor = 0 }] }",
+    );
+    site.line("run x.toml -s mine.toml --seed 1").assert(2, &["the client of n1 has ended"]);
 }
 
 /// Regression: ZooKeeper failed a run, since it was still backing off after a long partition.

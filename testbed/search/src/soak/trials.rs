@@ -121,7 +121,10 @@ impl<'a> Trials<'a> {
 
         let mut suspects = Vec::new();
         if tally.runs == 0 || tally.suspect_surveys > 0 {
-            suspects.extend(of_seeds.iter().filter_map(|planner| planner.failed_tour()));
+            let only_of_points =
+                of_points.iter().filter(|planner| !config.scenarios.contains(planner.file));
+            let surveyed = of_seeds.iter().chain(only_of_points);
+            suspects.extend(surveyed.filter_map(|planner| planner.failed_tour()));
         }
         tally.suspect_surveys = suspects.len() as u64;
 
@@ -143,11 +146,26 @@ impl<'a> Trials<'a> {
         tally: &mut Tally,
         control: &dyn Control,
     ) -> Result<Option<Trial>, Error> {
-        let is_due = tally.begun >= BEFORE_SUSPECTS || self.runs_left == 0;
-        if let Some(tour) = self.suspects.pop_if(|_| is_due && tally.distinct.is_empty()) {
-            return Ok(Some(Trial::new(Trial::OF_SURVEY, tour)));
+        if tally.begun >= BEFORE_SUSPECTS
+            && let Some(suspect) = self.next_suspect(tally)
+        {
+            return Ok(Some(suspect));
         }
+        Ok(self.next_numbered(tally, control)?.or_else(|| self.next_suspect(tally)))
+    }
 
+    /// A tour that has failed, unless some finding may explain that.
+    fn next_suspect(&mut self, tally: &Tally) -> Option<Trial> {
+        let tour = self.suspects.pop_if(|_| tally.distinct.is_empty())?;
+        Some(Trial::new(Trial::OF_SURVEY, tour))
+    }
+
+    /// The next seed or crash point.
+    fn next_numbered(
+        &mut self,
+        tally: &mut Tally,
+        control: &dyn Control,
+    ) -> Result<Option<Trial>, Error> {
         let Some(runs_left) = self.runs_left.checked_sub(1) else { return Ok(None) };
         self.runs_left = runs_left;
         if let Some(number) = self.interrupted.pop() {
