@@ -58,7 +58,7 @@ def soak(bug, build, seed, limit):
     report, seconds = build.wait(process)
 
     outcome = report["outcome"]
-    if outcome in ("error", "inconclusive"):
+    if outcome not in bugs.PASSING:
         print(report["headline"], file=sys.stderr)
     return Soak(tally()["runs"], seconds, outcome, failed_checks(tally()))
 

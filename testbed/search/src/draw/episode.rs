@@ -78,8 +78,13 @@ impl Recipe {
     }
 
     /// Whether the run has one failover after the other.
+    pub(super) fn repeats_failover(&self) -> bool {
+        self.state == State::Failover && self.rounds > 1
+    }
+
+    /// Whether they come so fast that few leaders get to serve.
     pub(super) fn is_storm(&self) -> bool {
-        self.state == State::Failover && self.rounds > 2
+        self.repeats_failover() && self.rounds > 10
     }
 }
 
@@ -125,7 +130,7 @@ struct Composer<'a, 'g> {
     purpose: Purpose,
     /// The index of a fault of the last round that may last into the aftermath.
     lingering: Option<usize>,
-    /// The time from which the system must be left alone before it loses a node.
+    /// The time from which the aftermath needs the system to be left alone.
     calm_from_ms: Option<u64>,
     /// Whether states are entered in their plainest way.
     is_rehearsal: bool,

@@ -29,6 +29,8 @@ impl Traffic {
     pub(super) fn of(recipe: &Recipe, rng: &mut StdRng) -> Self {
         match recipe.state {
             _ if recipe.is_storm() && rng.random_ratio(5, 6) => Self::Sparse,
+            // Few failovers meet a request at just the wrong step, so there must be many of both.
+            _ if recipe.repeats_failover() => Self::Contended,
             State::Behind | State::CatchingUp | State::Compaction => Self::Filling,
             State::Contention => Self::Contended,
             State::Serving | State::Failover | State::Action(_) if rng.random_ratio(2, 5) => {

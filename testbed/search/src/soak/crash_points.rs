@@ -267,20 +267,31 @@ impl<'a> CrashPoints<'a> {
         }
 
         // A seed mostly fails to hit the steps of a state, so they get most of the first turns.
-        let spacing = if matches!(stage, Stage::In(_)) { 1 } else { 3 };
+        let is_of_state = matches!(stage, Stage::In(_));
+        let spacing = if is_of_state { 1 } else { 3 };
         let mut alike = Vec::from_iter(alike);
         alike.sort_by_key(|(_, steps)| steps.len());
 
-        for (turn, (signature, steps)) in alike.into_iter().enumerate() {
-            let count = self.repetitions.entry((stage, signature.clone())).or_default();
+        // Files and messages take turns, since one snapshot alone has a dozen calls on files.
+        let mut turns_of_files = (0..).step_by(spacing);
+        let mut turns_of_messages = turns_of_files.clone();
 
-            // The last one comes first, since it has most data to lose.
-            for step in steps.into_iter().rev() {
+        for (signature, mut steps) in alike {
+            let count = self.repetitions.entry((stage, signature.clone())).or_default();
+            let is_on_file = steps[0].is_on_file();
+            let turns = if is_on_file { &mut turns_of_files } else { &mut turns_of_messages };
+            let turn = turns.next().expect("they have no end");
+
+            // The last one has most data to lose, but the first leaves an exchange half done.
+            if is_on_file || !is_of_state {
+                steps.reverse();
+            }
+            for step in steps {
                 let crashes = crashes::at(step, stage, base, &self.generator);
                 let repetition = *count;
                 *count += usize::from(!crashes.is_empty());
                 self.waiting.extend(crashes.into_iter().enumerate().map(|(index, crash)| Entry {
-                    rank: Rank { repetition, crash: index, turn: turn * spacing },
+                    rank: Rank { repetition, crash: index, turn },
                     base: base.clone(),
                     crash: Some(crash),
                 }));

@@ -187,6 +187,9 @@ impl Composer<'_, '_> {
         if point.is_some() {
             // Some write must come for the point, and the others keep the disks busy.
             self.set_rate(start.clone(), BUSY_RATE);
+
+            // A reply can overtake a sync only if the links are faster than the disks.
+            self.calm_from_ms = Some(start.start);
             if self.subject.allows(SlowDisk) && self.generator.rng.random_ratio(3, 4) {
                 let slow = MachineFault::SlowDisk(self.generator.timeout_times(&[0.01, 0.03]));
                 self.add(between(Fault::Machine(Target::ALL.into(), slow), start.start, start.end));

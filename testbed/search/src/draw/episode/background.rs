@@ -21,7 +21,12 @@ impl Composer<'_, '_> {
         let mut kinds = self.subject.actions();
         kinds.extend(self.subject.lasting_actions.repeat(2));
         let Some(kind) = self.habitual_kind(&kinds).filter(|_| may_act) else { return };
-        let target = self.cast.others.last().copied().unwrap_or(self.cast.victim);
+
+        // Some actions apply only to the leader, and some only to the others.
+        let others = &self.cast.others;
+        let other =
+            if self.generator.rng.random_ratio(1, 3) { others.first() } else { others.last() };
+        let target = other.copied().unwrap_or(self.cast.victim);
         let action = self.aimed(kind, target.into());
 
         // No node may be lost after a command.

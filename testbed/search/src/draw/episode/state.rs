@@ -132,7 +132,7 @@ impl State {
             Self::Failover if !subject.may_fail_over() => 0,
             // Two nodes hold no elections.
             Self::Failover if subject.members == 2 => of_absence(4, 0),
-            Self::Failover => of_absence(if has_snapshots { 9 } else { 18 }, 0),
+            Self::Failover => of_absence(if has_snapshots { 11 } else { 24 }, 0),
             Self::Behind => of_absence(2, 1),
             Self::CatchingUp => of_absence(if has_snapshots && !is_service { 10 } else { 3 }, 1),
             Self::Outage => of_absence(1, 3) * u64::from(subject.has_time()),
@@ -147,7 +147,7 @@ impl State {
     /// each may also repair what the one before has done.
     pub(super) fn rounds(self) -> &'static [(u64, u64)] {
         match self {
-            Self::Failover => &[(1, 2), (2, 1), (30, 5)],
+            Self::Failover => &[(1, 2), (6, 2), (30, 5)],
             Self::Serving => &[(2, 1), (6, 1), (40, 1)],
             Self::Contention => &[(2, 1), (5, 1)],
             Self::Recovery | Self::Compaction => &[(1, 1), (2, 1), (4, 1)],
@@ -303,7 +303,7 @@ impl Composer<'_, '_> {
             point = Some(
                 self.habit("message", &Vec::from_iter(&survey.of_one_node)).point(Side::After, 1),
             );
-        } else if self.habit("is in a write", &[true, false, false]) && !self.recipe.is_storm() {
+        } else if self.habit("is in a write", &[true, false]) && !self.recipe.is_storm() {
             point = self.acknowledgement();
         }
 

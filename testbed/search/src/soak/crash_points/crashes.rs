@@ -76,9 +76,13 @@ pub(super) fn at(
 
         for state in states {
             let side = telling_side(step, state);
-            crashes.push(
-                side.and_then(|side| Some(crash(side, PointFault::PowerLoss)?.leaving(state))),
-            );
+            let partial =
+                side.and_then(|side| Some(crash(side, PointFault::PowerLoss)?.leaving(state)));
+
+            // A write of which nothing is left gives the same disk as the step before it.
+            let is_most_telling = state == CrashState::Sizes
+                && matches!(step.made.kind.call, Call::Write | Call::Resize);
+            crashes.insert(if is_most_telling { 0 } else { crashes.len() }, partial);
         }
     } else if step.can_tear() && stage != Stage::StartUp {
         crashes.push(crash(Side::Before, PointFault::TornWrite));
