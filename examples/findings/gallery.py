@@ -94,7 +94,7 @@ def program_of(name):
 
 
 def with_builds(word):
-    return re.sub(r"{(.*)}", lambda build: program_of(build[1]), word)
+    return re.sub(r"{(.*?)}", lambda build: program_of(build[1]), word)
 
 
 def expanded(word):
