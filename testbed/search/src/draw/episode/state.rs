@@ -135,7 +135,7 @@ impl State {
             Self::Failover => of_absence(if has_snapshots { 11 } else { 24 }, 0),
             Self::Behind => of_absence(2, 1),
             Self::CatchingUp => of_absence(if has_snapshots && !is_service { 10 } else { 3 }, 1),
-            Self::Outage => of_absence(1, 3) * u64::from(subject.has_time()),
+            Self::Outage => of_absence(1, 6) * u64::from(subject.has_time()),
             Self::Recovery => subject.weight_with(&CRASHES, 3 - u64::from(is_service)),
             Self::Action(_) if is_service => 1,
             Self::Action(name) if subject.lasting_actions.contains(&FaultKind::Action(name)) => 4,
@@ -368,7 +368,12 @@ impl Composer<'_, '_> {
         if self.generator.rng.random_ratio(7, 8) {
             lengths.retain(|length| *length == OUTAGES_MS[0] || can_afford(self.subject, *length));
         }
-        let length_ms = self.generator.one_of(&lengths).max(self.generator.one_of(&lengths));
+        let drawn_ms = self.generator.one_of(&lengths).max(self.generator.one_of(&lengths));
+
+        // An application that gives up on a service during a short outage does so in a long one.
+        let [.., longest_ms] = OUTAGES_MS;
+        let is_cheap = !self.subject.hosts.is_node() && can_afford(self.subject, longest_ms);
+        let length_ms = if is_cheap { longest_ms } else { drawn_ms };
 
         // A few requests keep the retries going.
         let away = self.window(length_ms / self.subject.pace, None).time;
