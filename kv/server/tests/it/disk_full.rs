@@ -116,9 +116,14 @@ fn full_disk_refuses_all_writes_until_space_is_freed() {
         let dir = tempfile::tempdir().unwrap();
         let disk = dir.path().join("disk");
         std::fs::create_dir(&disk).unwrap();
+
+        // A node that sees its disk fill up makes a checkpoint, after which the filler would leave
+        // nothing. So it is paused meanwhile.
         let script = r#"mount -t tmpfs -o size=16m tmpfs "$0" || exit 9; "$@" &
             until [ -e "$0/../full" ]; do sleep 0.1; done
-            head -c $(($(df --output=avail "$0" | tail -1) - 64))K /dev/zero > "$0/filler"; echo "full"
+            kill -STOP $!
+            head -c $(($(df --output=avail "$0" | tail -1) - 64))K /dev/zero > "$0/filler"
+            kill -CONT $!; echo "full"
             while [ -e "$0/../full" ]; do sleep 0.1; done
             rm "$0/filler"; echo "freed"; wait"#;
         let address = free_address();
