@@ -248,10 +248,6 @@ fn check_stuck_cluster(scenario: &Scenario, history: &History, report: &mut Seed
     let stuck: Vec<Failure> = report.failures.extract_if(.., is_stuck).collect();
     let Some(stuck) = stuck.first() else { return };
 
-    if report.failures.iter().any(prevents_answers) {
-        return;
-    }
-
     let last_failed = history.operations().iter().rfind(|operation| !operation.is_ok());
     for (check, verdict) in &mut report.verdicts {
         if *check != Check::from(Promise::AnswersAgain) {
