@@ -26,6 +26,7 @@ use testbed::cluster::calls::CallRecord;
 use testbed::judge::Outcome;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
+use testbed::run::effect::fired;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{Call, CallKind, End, FaultKind, Scenario, Start, Target, Transport};
 use testbed::workload::Function;
@@ -81,6 +82,9 @@ pub struct Survey {
     pub any_majority_serves: bool,
     /// Whether stdio nodes have shown that they know deletes.
     pub has_deletes: bool,
+    /// The names of the faults that have fired in the tour. It performs each action on a calm
+    /// system.
+    pub fired: BTreeSet<String>,
     /// Whether the system has failed in the tour, which may only have lacked patience.
     pub has_failed: bool,
     /// The factor by which its runs are stretched.
@@ -169,7 +173,9 @@ impl Survey {
                 step.from != Target::Clients && !steps.iter().any(|usual| usual.is_like(step))
             });
 
+            let fired = fired(&plan.scenario, &result.events);
             let survey = Self {
+                fired: fired.iter().map(|scheduled| scheduled.fault.name()).collect(),
                 steps,
                 repair_steps,
                 has_failed: outcome == Outcome::Fail,

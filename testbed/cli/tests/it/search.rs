@@ -275,12 +275,13 @@ fn heal_waits_for_a_system_that_recovers_late() {
     site.line("run x.toml -s mine.toml --seed 1").assert(0, &[]);
 }
 
+/// Regression: the soak passed, although it had not tested the action.
 #[test]
 #[ignore = "long, needs servers"]
-fn action_that_never_works_is_named() {
+fn action_that_never_works_makes_a_soak_inconclusive() {
     redis_with_action("sleep 1; exit 75")
         .line("soak random -s mine.toml --start 1 --runs 10")
-        .assert(0, &["tidy, whose command has failed"]);
+        .assert(3, &["the action tidy has never worked", "tidy, whose command has failed"]);
 }
 
 #[test]

@@ -41,6 +41,8 @@ pub struct SoakCounts {
     pub operations: BTreeMap<String, u64>,
     /// How often each fault that the soak may draw has fired.
     pub faults: BTreeMap<String, u64>,
+    /// The actions whose commands have failed several times, and have never worked.
+    pub broken_actions: Vec<String>,
     /// Number of runs that have ended without reaching their crash point.
     pub crash_points_missed: u64,
     /// Whether the faults should have caused failovers, and none was seen.
@@ -128,6 +130,9 @@ impl SoakCounts {
         }
         if let Some((function, _)) = self.operations.iter().find(|(_, ok)| **ok == 0) {
             return Some(format!("no {function} has succeeded"));
+        }
+        if let Some(action) = self.broken_actions.first() {
+            return Some(format!("the action {action} has never worked; script it to see why"));
         }
 
         if self.has_serious_doubt || self.inconclusive * INCONCLUSIVE_ONE_IN > self.runs {

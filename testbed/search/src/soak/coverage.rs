@@ -38,6 +38,8 @@ pub(super) struct Coverage {
     declared: BTreeSet<String>,
     /// How often the command of each action has failed.
     refused: BTreeMap<String, u64>,
+    /// The faults that have fired in a survey.
+    surveyed: BTreeSet<String>,
     /// The nodes, roles and services at which faults can aim.
     targets: BTreeSet<String>,
     /// Those at which one has.
@@ -53,6 +55,7 @@ impl Coverage {
     pub(super) fn expect(&mut self, planner: &Planner<'_>, survey: &Survey) {
         let scenario = &planner.file.scenario;
         self.expect_faults_and_targets(scenario);
+        self.surveyed.extend(survey.fired.iter().cloned());
         if scenario.command().is_some() || planner.repertoire.limits.at_steps.is_some() {
             return;
         }
@@ -183,8 +186,17 @@ impl Coverage {
         }
     }
 
-    /// The titles and the texts of its rows in the summary. `faults` counts how often each of those
-    /// that the soak could draw has fired.
+    /// The actions whose commands have only ever failed, and how often they have. `faults` counts
+    /// how often each of those that the soak could draw has fired.
+    pub(super) fn broken_actions(&self, faults: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+        let mut broken = self.refused.clone();
+        broken.retain(|name, times| {
+            *times >= REFUSALS_MIN && faults.get(name) == Some(&0) && !self.surveyed.contains(name)
+        });
+        broken
+    }
+
+    /// The titles and the texts of its rows in the summary, given the same counts.
     pub(super) fn rows(
         &self,
         faults: &BTreeMap<String, u64>,
@@ -211,8 +223,9 @@ impl Coverage {
         }
 
         let mut gaps = Vec::from_iter(self.gaps.iter().cloned());
+        let broken_actions = self.broken_actions(faults);
         for name in unreached(faults) {
-            if let Some(&times) = self.refused.get(name).filter(|times| **times >= REFUSALS_MIN) {
+            if let Some(times) = broken_actions.get(name) {
                 gaps.push(format!(
                     "{name}, whose command has failed {times} times; script it to see why"
                 ));

@@ -330,6 +330,7 @@ impl Tally {
             commands: self.commands.clone(),
             operations: self.operations.clone(),
             faults: self.faults.clone(),
+            broken_actions: self.coverage.broken_actions(&self.faults).into_keys().collect(),
             crash_points_missed: self.crash_points_missed,
             has_suspect_survey: self.suspect_surveys > 0 && self.distinct.is_empty(),
             lacks_failover: (self.expects_failover && self.leader_changes == 0)
