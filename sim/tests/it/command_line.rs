@@ -263,7 +263,7 @@ fn short_scenario_needs_fewer_operations() {
 
 /// Regression: `run` ignored `[expect.none]` and passed, and `shrink` found nothing.
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn example_of_the_docs_works_as_printed() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scenarios.md");
     let page = std::fs::read_to_string(page).unwrap();

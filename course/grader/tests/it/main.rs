@@ -74,7 +74,7 @@ fn assert_graded(scores: &BTreeMap<String, (u32, String)>, expected: &[(&str, u3
 }
 
 #[test]
-#[ignore = "long, needs bubblewrap"]
+#[ignore = "nightly, needs bubblewrap"]
 fn hostile_functions_have_no_points() {
     let lab: toml::Table = text("course/labs/history/lab.toml").parse().unwrap();
     let [file, function] = ["file", "function"].map(|key| lab["hole"][0][key].as_str().unwrap());

@@ -77,6 +77,7 @@ fn missed(report: &SeedReport) -> Option<String> {
 }
 
 #[test]
+#[ignore = "nightly"]
 fn counterexamples_of_planted_bugs_reproduce_in_the_simulator() {
     let mut table = String::from(
         "| bug | violated in the model | in the simulator | without the bug |\n|---|---|---|---|\n",

@@ -36,7 +36,7 @@ fn finds_a_flaw_of_the_first_start() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn finds_a_flaw_of_the_recovery() {
     finds("x.toml", "recovery", &["shrunk to 2 faults"]);
 }

@@ -25,6 +25,11 @@ const OF_SQL: &[&str] = &["register", "set", "bank", "txn-list-append", "txn-rw-
 #[ignore = "long, needs databases"]
 fn workloads_of_sql_hold() {
     hold("postgres", OF_SQL);
+}
+
+#[test]
+#[ignore = "nightly, needs databases"]
+fn workloads_of_sql_hold_on_mariadb() {
     hold("mariadb", OF_SQL);
 }
 
@@ -119,7 +124,7 @@ fn wrong_password_and_missing_build_are_named() {
 }
 
 #[test]
-#[ignore = "long, needs databases"]
+#[ignore = "nightly, needs databases"]
 fn example_workload_finds_write_skew() {
     let site = Site::new();
     site.write("seats.py", include_str!("../../../../examples/workload/seats.py"));

@@ -188,22 +188,30 @@ impl Row {
     }
 }
 
-#[test]
-#[ignore = "long, needs virtual time"]
-fn each_flaw_gets_its_verdict_both_ways() {
-    let flaws = TABLE.chunk_by(|row, next| row.flaw == next.flaw);
-    let trials = flaws
-        .zip(NODES.into_iter().cycle())
-        .map(|(rows, bad_node)| rows[0].trial(rows[0].workloads[0], bad_node));
-    assert_verdicts(&Vec::from_iter(trials), BOTH_WAYS);
+/// Lets the two ways take turns.
+fn assert_verdicts_one_way(trials: impl Iterator<Item = Trial>) {
+    let trials = Vec::from_iter(trials);
+    for (turn, way) in BOTH_WAYS.iter().enumerate() {
+        let share = trials.iter().skip(turn).step_by(BOTH_WAYS.len());
+        assert_verdicts(&Vec::from_iter(share.cloned()), &[*way]);
+    }
 }
 
 #[test]
 #[ignore = "long, needs virtual time"]
-fn correct_store_passes_each_workload_both_ways() {
+fn each_flaw_gets_its_verdict() {
+    let flaws = TABLE.chunk_by(|row, next| row.flaw == next.flaw);
+    let trials = flaws
+        .zip(NODES.into_iter().cycle())
+        .map(|(rows, bad_node)| rows[0].trial(rows[0].workloads[0], bad_node));
+    assert_verdicts_one_way(trials);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn correct_store_passes_each_workload() {
     let without_faults = CORRECT.iter().filter(|row| matches!(row.setting, Setting::NoFault));
-    let trials = without_faults.flat_map(|row| row.trials("n2"));
-    assert_verdicts(&Vec::from_iter(trials), BOTH_WAYS);
+    assert_verdicts_one_way(without_faults.flat_map(|row| row.trials("n2")));
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn messages_in_the_name_of_a_client_are_counted() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn stores_without_syncs_or_replicas_have_no_points() {
     let site = site();
     score(&site, "unused_mapping.py", "2 --part power-loss").assert(1, &["  0/", "is violated"]);

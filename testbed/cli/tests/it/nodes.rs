@@ -132,9 +132,14 @@ fn stricter_checks_count_only_with_strict() {
 
         site.line(&test(workload, bug, "--strict")).fails(&[check], &[]);
     }
+}
 
-    // Maelstrom sees a node that never converges only if it happens to be read last.
-    let ended = site.line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seeds 1..8"));
+/// Maelstrom sees such a node only if it happens to be read last.
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn node_that_never_converges_is_seen_in_every_seed() {
+    let ended =
+        site().line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seeds 1..8"));
     ended.fails(
         &["no_lost_element"],
         &["all_nodes_converge is violated in 8 of 8", "n1 never returned", "did reach n1"],

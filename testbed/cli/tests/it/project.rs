@@ -79,7 +79,7 @@ fn the_starter_runs_and_has_no_points() {
 }
 
 #[test]
-#[ignore = "long, needs Go and Node.js and Java"]
+#[ignore = "nightly, needs Go and Node.js and Java"]
 fn the_starter_in_go_runs_and_has_no_points() {
     assert_first_score_says_what_to_do(&started_in("go"));
 }
@@ -91,7 +91,7 @@ fn assert_first_score_says_what_to_do(site: &Site) {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn a_store_without_replicas_passes_only_without_faults() {
     let site = solved();
     replace(&site, "project.toml", "stage{stage}.py", "central.py");
@@ -102,7 +102,7 @@ fn a_store_without_replicas_passes_only_without_faults() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn shortcuts_have_no_points() {
     let site = solved();
     let score = "project score 3 --part break";

@@ -135,7 +135,7 @@ fn power_losses_of_named_nodes_become_one_of_all() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn finds_a_race_of_threads() {
     finds(&with_bug("compares-outside-lock"), &format!("{SERVER} --faults slow_threads"), &[]);
 }
@@ -226,13 +226,23 @@ fn redis_with_action(command: &str) -> Site {
 #[test]
 #[ignore = "long, needs servers"]
 fn failure_in_the_survey_counts() {
+    assert_survey_fails_the_soak("--start 1");
+}
+
+#[test]
+#[ignore = "nightly, needs servers"]
+fn failure_in_the_survey_counts_beside_other_seeds_and_crash_points() {
+    assert_survey_fails_the_soak("--start 2");
+    assert_survey_fails_the_soak("--start 3 --crash-points --faults kill,tidy");
+}
+
+fn assert_survey_fails_the_soak(flags: &str) {
     let site = redis_with_action("redis-cli -h {ip} flushall");
     edit(&site, "mine.toml", "--dir", "--appendonly yes --appendfsync always --dir");
-    for flags in ["--start 1", "--start 2", "--start 3 --crash-points --faults kill,tidy"] {
-        let ended = site.line(&format!("soak -s mine.toml {flags} --runs 1 --shrink 0"));
-        ended.assert(1, &[]);
-        site.line(ended.after("replay: ")).assert(1, &[]);
-    }
+
+    let ended = site.line(&format!("soak -s mine.toml {flags} --runs 1 --shrink 0"));
+    ended.assert(1, &[]);
+    site.line(ended.after("replay: ")).assert(1, &[]);
 }
 
 /// Regression: the clients of a soak no longer started once our program had been updated.
@@ -296,7 +306,7 @@ fn slow_launcher_is_named_with_its_remedy() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn seeds_that_would_only_fail_again_are_skipped() {
     let soak = "soak random --start 1 --runs 25 --jobs 1 --shrink 0 --faults power_loss,pause,kill";
     let ended =

@@ -120,18 +120,24 @@ fn service_that_does_not_come_back_fails_the_run() {
     }
 }
 
+const SOAK: &str = "soak -s mini.toml --start 1 --jobs 1 --fail-fast";
+
 /// Regression: no fault hit the service, so a database that saves nothing passed.
 #[test]
 #[ignore = "long, needs servers"]
-fn soak_finds_a_service_that_saves_nothing_and_spares_a_durable_one() {
-    let soak = "soak -s mini.toml --start 1 --jobs 1 --fail-fast --runs";
+fn soak_finds_a_service_that_saves_nothing() {
     site(&[])
-        .line(&format!("{soak} 12"))
+        .line(&format!("{SOAK} --runs 12"))
         .fails(&["no_lost_write"], &["FAILURE 1", "shrunk to", "db "]);
+}
+
+#[test]
+#[ignore = "nightly, needs servers"]
+fn soak_finds_a_service_that_does_not_sync_and_spares_a_durable_one() {
     site(&[UNSYNCED])
-        .line(&format!("{soak} 20 --crash-points"))
+        .line(&format!("{SOAK} --runs 20 --crash-points"))
         .fails(&["no_lost_write"], &["db loses power"]);
-    site(&[DURABLE]).line(&format!("{soak} 8")).assert(0, &[]);
+    site(&[DURABLE]).line(&format!("{SOAK} --runs 8")).assert(0, &[]);
 }
 
 /// The names of the faults that hit the service in some seeds of a scenario.

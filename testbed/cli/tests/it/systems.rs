@@ -43,12 +43,20 @@ fn our_store_keeps_its_promises_and_its_messages_are_recorded() {
     let _alone = alone();
     let site = Site::new();
     site.install("kv");
-    let scenarios = ["writer-isolated", "pause-past-lease", "leader-disk-full"];
-    let flags = ["--system", "kv", LOCAL, "--jobs", "3", "--rate-factor", "5"];
-    site.run(&[&["run"], &scenarios[..], &flags].concat()).assert(0, &[]);
+    site.line(&format!("run writer-isolated --system kv {LOCAL} --rate-factor 5")).assert(0, &[]);
 
     let messages = site.path("runs/local/writer-isolated/kv-epoch/1/messages.jsonl");
     assert!(std::fs::read_to_string(messages).unwrap().contains("Prepared "));
+}
+
+#[test]
+#[ignore = "nightly, needs servers"]
+fn our_store_keeps_its_promises_through_a_pause_and_a_full_disk() {
+    let _alone = alone();
+    let site = Site::new();
+    site.install("kv");
+    let flags = format!("--system kv {LOCAL} --jobs 2 --rate-factor 5");
+    site.line(&format!("run pause-past-lease leader-disk-full {flags}")).assert(0, &[]);
 }
 
 #[test]
@@ -64,13 +72,18 @@ fn our_store_counts_and_scans_through_failovers_and_moves() {
 #[test]
 #[ignore = "long, needs Docker"]
 fn our_store_keeps_its_promises_in_containers() {
-    run_in_containers(&["leader-isolated", "leader-paused"]);
+    run_in_containers(&["leader-isolated"]);
 }
 
 #[test]
 #[ignore = "nightly, needs Docker"]
-fn our_store_keeps_its_promises_in_containers_in_longer_scenarios() {
-    run_in_containers(&["writer-isolated", "pause-past-lease", "writer-cut-from-coordination"]);
+fn our_store_keeps_its_promises_in_containers_in_further_scenarios() {
+    run_in_containers(&[
+        "leader-paused",
+        "writer-isolated",
+        "pause-past-lease",
+        "writer-cut-from-coordination",
+    ]);
 }
 
 fn run_in_containers(scenarios: &[&str]) {

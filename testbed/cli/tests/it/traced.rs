@@ -51,13 +51,13 @@ fn redis_repeats() {
 }
 
 #[test]
-#[ignore = "long, needs servers"]
+#[ignore = "nightly, needs servers"]
 fn zookeeper_repeats() {
     repeats("zookeeper");
 }
 
 #[test]
-#[ignore = "long, needs servers"]
+#[ignore = "nightly, needs servers"]
 fn nats_repeats() {
     repeats("nats/nats.toml");
 }
@@ -70,7 +70,7 @@ fn postgres_repeats() {
 }
 
 #[test]
-#[ignore = "long, needs servers"]
+#[ignore = "nightly, needs servers"]
 fn our_store_repeats() {
     repeats("kv --set shards=1 --set engine=sled");
 }

@@ -26,6 +26,9 @@ struct Table {
 struct Case {
     arguments: String,
     shrinks: Option<bool>,
+    /// Whether only the nightly compares the commands.
+    #[serde(default)]
+    costly: bool,
     rows: Vec<Row>,
 }
 
@@ -47,7 +50,18 @@ struct Verdict {
 }
 
 impl Case {
-    /// Describes each verdict that differs from its row.
+    /// Describes each verdict of `run` that differs from its row.
+    fn differences_of_run(&self) -> Vec<String> {
+        let line = format!("{} --json {}", COMMANDS[0], self.arguments);
+        let difference = |row: &Row| {
+            let site = Site::new();
+            install(&site, &row.flaw);
+            row.difference(&site, &line)
+        };
+        self.rows.iter().filter_map(difference).collect()
+    }
+
+    /// The same for all commands, and for a finding.
     fn differences(&self) -> Vec<String> {
         let site = Site::new();
         let finding = site.path("finding");
@@ -117,18 +131,31 @@ pub(crate) fn install(site: &Site, flaw: &str) {
     site.write("example_raft.py", include_str!("../../../../examples/nodes/raft.py"));
 }
 
-#[test]
-#[ignore = "needs virtual time"]
-fn every_command_gives_the_verdict_of_the_table() {
+/// Tries all cases at once.
+fn assert_no_differences(differences: fn(&Case) -> Vec<String>) {
     let table = fs::read_to_string(format!("{DIR}/table.toml")).unwrap();
     let table: Table = toml::from_str(&table).unwrap();
 
     let differences: Vec<String> = thread::scope(|scope| {
         let cases =
-            Vec::from_iter(table.case.iter().map(|case| scope.spawn(|| case.differences())));
+            Vec::from_iter(table.case.iter().map(|case| scope.spawn(move || differences(case))));
         cases.into_iter().flat_map(|case| case.join().unwrap()).collect()
     });
     assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn every_row_gets_the_verdict_of_the_table() {
+    let differences =
+        |case: &Case| if case.costly { case.differences_of_run() } else { case.differences() };
+    assert_no_differences(differences);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn every_command_gives_the_verdict_of_the_table() {
+    assert_no_differences(Case::differences);
 }
 
 /// Regression: the exit code was 2, and the report had no failure.
@@ -153,7 +180,7 @@ fn replay_of_a_run_in_real_time_is_no_pass() {
 
 /// Regression: a soak passed in all these cases.
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn soak_weighs_its_seeds_as_run_does() {
     let site = Site::new();
     let both = |last: u64, rest: &str| {

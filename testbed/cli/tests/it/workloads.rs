@@ -106,7 +106,7 @@ fn leases_are_judged_after_a_clock_has_jumped() {
 
 /// Regression: the monotonic clock jumped, too, so no lease was judged across a step.
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn lease_fails_on_the_wall_clock_and_passes_on_the_monotonic_clock() {
     let site = site();
     for (step, sentence) in [("1h", "within its lease"), ("-1h", "nobody got it")] {

@@ -61,7 +61,18 @@ fn misbehaviour_gets_one_message_in_virtual_time() {
         ("fork-bomb", 1, &["at 0.", "more than 200 processes"]),
         ("socket", 2, &["at 0.", "opens a socket", "--real-time"]),
     ];
-    try_ways(&[&WAYS[..], &further].concat(), "--seed 1");
+    let cheap = WAYS.into_iter().filter(|way| !is_costly(way));
+    try_ways(&Vec::from_iter(cheap.chain(further)), "--seed 1");
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn floods_get_one_message_in_virtual_time() {
+    try_ways(&Vec::from_iter(WAYS.into_iter().filter(is_costly)), "--seed 1");
+}
+
+fn is_costly((way, ..): &Way) -> bool {
+    ["storm", "fills-disk"].contains(way)
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn commit_of_an_older_term_is_found() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn read_at_a_deposed_leader_is_found() {
     let scenario = include_str!("../../../../../scenarios/suite/common/leader-isolated.toml");
     let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \

@@ -85,9 +85,9 @@ impl Solution {
         }
     }
 
-    fn assert_mistakes_lose_points(self, is_chosen: impl Fn(&str, &Mistake) -> bool) {
+    fn assert_mistakes_lose_points(self, is_chosen: impl Fn(&str) -> bool) {
         let mut mistakes = self.mistakes();
-        mistakes.retain(|name, mistake| is_chosen(name, mistake));
+        mistakes.retain(|name, _| is_chosen(name));
         assert!(!mistakes.is_empty());
 
         let mut missed = Vec::new();
@@ -147,7 +147,7 @@ fn every_trap_of_a_chapter_has_a_diagram_of_a_tested_mistake() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn some_solutions_have_all_points() {
-    Solution::Python.assert_all_points(&["1", "4 --milestone old-messages"]);
+    Solution::Python.assert_all_points(&["1", "4 --milestone log"]);
 }
 
 #[test]
@@ -165,20 +165,19 @@ fn the_solution_in_go_has_all_points() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn some_mistakes_lose_points() {
-    // Those of stage 1, one of storage, and one of Raft. The night has all.
-    Solution::Python.assert_mistakes_lose_points(|name, mistake| {
-        mistake.stage == 1 || ["no-sync", "old-term-commits"].contains(&name)
-    });
+    // Two of a single node, one of storage, and one of Raft. The night has all.
+    let sample = ["cas-always-writes", "zero-is-no-key", "no-sync", "vote-for-any-log"];
+    Solution::Python.assert_mistakes_lose_points(|name| sample.contains(&name));
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn typical_mistakes_in_python_lose_points() {
-    Solution::Python.assert_mistakes_lose_points(|_, _| true);
+    Solution::Python.assert_mistakes_lose_points(|_| true);
 }
 
 #[test]
 #[ignore = "nightly, needs Go and Node.js and Java"]
 fn typical_mistakes_in_go_lose_points() {
-    Solution::Go.assert_mistakes_lose_points(|_, _| true);
+    Solution::Go.assert_mistakes_lose_points(|_| true);
 }
