@@ -7,8 +7,12 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::Rng as _;
-use testbed::spec::scenario::FaultKind::{self, Kill, Partition, Pause, PowerLoss, SlowDisk};
-use testbed::spec::scenario::{End, Fault, Group, MachineFault, Point, ScheduledFault, Target};
+use testbed::spec::scenario::FaultKind::{
+    self, Kill, Network, Partition, Pause, PowerLoss, SlowDisk,
+};
+use testbed::spec::scenario::{
+    Capability, End, Fault, Group, LinkConditions, MachineFault, Point, ScheduledFault, Target,
+};
 
 use super::state::{ABSENCES, CRASHES};
 use super::{BRIEF_MS, BUSY_RATE, Composer, State, Subject, Window};
@@ -28,17 +32,23 @@ pub(crate) enum Aftermath {
     Leads,
     /// All nodes crash, which shows whether their files have what their memory had.
     Restart,
+    /// The victim is cut off, and gets its recent messages once more.
+    OldMessages,
 }
 
 impl Aftermath {
-    pub(crate) fn deck(subject: &Subject<'_>) -> [(Self, u64); 4] {
+    pub(crate) fn deck(subject: &Subject<'_>) -> [(Self, u64); 5] {
         let has_peers = subject.hosts.is_node() && (subject.is_replicated() || subject.may_lose);
         let has_elections = has_peers && subject.may_fail_over() && subject.members > 2;
+        let can_repeat = has_elections
+            && subject.capabilities.contains(&Capability::LateCopies)
+            && subject.allows(Network);
         [
             (Self::Nothing, if subject.is_of_application { 3 } else { 2 }),
             (Self::Needed, subject.weight_with(&ABSENCES, 3 * u64::from(has_peers))),
             (Self::Leads, subject.weight_with(&[Partition], 2 * u64::from(has_elections))),
             (Self::Restart, subject.weight_with(&CRASHES, 1 + u64::from(has_elections))),
+            (Self::OldMessages, subject.weight_with(&[Partition], 2 * u64::from(can_repeat))),
         ]
     }
 }
@@ -50,6 +60,7 @@ impl fmt::Display for Aftermath {
             Self::Needed => "a bare majority",
             Self::Leads => "a forced election",
             Self::Restart => "a restart of all",
+            Self::OldMessages => "old messages",
         })
     }
 }
@@ -68,6 +79,7 @@ impl Composer<'_, '_> {
             Aftermath::Nothing => self.now_ms,
             Aftermath::Needed => self.need_victim(last),
             Aftermath::Leads => self.elect_victim(),
+            Aftermath::OldMessages => self.repeat_messages(),
             Aftermath::Restart => {
                 self.now_ms += self.timeouts(self.habit("delay", &[0.1, 1.0, 3.0]));
                 let point = self.acknowledgement().filter(|_| !is_idle);
@@ -87,7 +99,7 @@ impl Composer<'_, '_> {
     }
 
     /// Takes other nodes away, for good if the system claims to survive that. Returns the time from
-    /// which no more requests are needed, as the two functions below do.
+    /// which no more requests are needed, as the functions below do.
     fn need_victim(&mut self, last: &Window) -> u64 {
         let scenario = self.generator.scenario;
 
@@ -176,6 +188,26 @@ impl Composer<'_, '_> {
         let apart = Fault::Split(self.cast.others.iter().copied().map(Group::from).collect());
         self.add(between(apart, start_ms, self.now_ms));
         start_ms
+    }
+
+    /// Sends the victim its recent messages again while it hears nothing else. By then they are
+    /// about earlier terms, and the others have gone on without it.
+    fn repeat_messages(&mut self) -> u64 {
+        let until_ms = self.end_ms() + self.timeouts(1.0);
+        let since_ms =
+            until_ms.saturating_sub(8 * self.failover_ms).max(self.generator.earliest_ms);
+        let victim = Group::from(self.cast.victim);
+
+        // The first copy comes when the victim has begun to campaign.
+        let delay_ms = until_ms - since_ms + 2 * self.failover_ms;
+        let late_copy = Some(Duration::from_millis(delay_ms));
+        let conditions = LinkConditions { late_copy, ..LinkConditions::default() };
+        let copies = Fault::Network { conditions, from: None, to: Some(victim.clone()) };
+        self.add(between(copies, since_ms, until_ms));
+
+        self.now_ms = until_ms + delay_ms;
+        self.add(between(Fault::Isolate { group: victim, from: None }, until_ms, self.now_ms));
+        self.now_ms
     }
 
     fn restart_all(&mut self, point: Option<Point>) -> u64 {
