@@ -26,6 +26,7 @@ jobs:
           - crates
           - testbed
           - applications
+          - images
           - disks
           - servers
           - gallery

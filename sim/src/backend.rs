@@ -407,7 +407,10 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Stop(Endpoint::Node(node)) => {
                 cluster.shut_down(NodeId(node));
                 drop(cluster); // Each poll below locks it again.
-                wait_for_stop(|| async { self.cluster.lock().await.is_up(NodeId(node)) }).await;
+                wait_for_stop(testbed::cluster::STOP_TIMEOUT, || async {
+                    self.cluster.lock().await.is_up(NodeId(node))
+                })
+                .await;
             }
             ResolvedFault::Kill(Endpoint::Service(_)) => cluster.kill_coordination(),
             ResolvedFault::Pause(Endpoint::Node(node)) => cluster.pause(NodeId(node)),

@@ -8,7 +8,7 @@
 
 pub mod cli;
 #[cfg(not(madsim))]
-mod init;
+mod compose;
 #[cfg(not(madsim))]
 mod project;
 mod test;

@@ -28,20 +28,19 @@ pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Pick, Point, Target};
 use crate::workload::Client;
 
-/// Maximum time to wait for a process that was asked to stop.
+/// Maximum time to wait for a process that was asked to stop, unless its container names another.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for the end of such a process.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits for a graceful shutdown to finish, for at most [`STOP_TIMEOUT`]. A paused process does not
-/// stop.
-pub async fn wait_for_stop<F: Future<Output = bool>>(is_up: impl Fn() -> F) {
+/// Waits for a graceful shutdown to finish, for at most `limit`. A paused process does not stop.
+pub async fn wait_for_stop<F: Future<Output = bool>>(limit: Duration, is_up: impl Fn() -> F) {
     let stopped = async {
         while is_up().await {
             sleep(STOP_POLL_INTERVAL).await;
         }
     };
-    let _ = timeout(STOP_TIMEOUT, stopped).await;
+    let _ = timeout(limit, stopped).await;
 }
 
 /// Work of a client.

@@ -34,6 +34,8 @@ pub enum Cache {
     Survey,
     /// The programs that `go test` and `cargo test` have built.
     Builds,
+    /// The files of OCI images.
+    Images,
 }
 
 impl Cache {
@@ -49,6 +51,7 @@ impl Cache {
             Self::Findings => "splitbrain/findings",
             Self::Survey => "splitbrain/survey",
             Self::Builds => "splitbrain/builds",
+            Self::Images => "splitbrain/images",
         }))
     }
 }

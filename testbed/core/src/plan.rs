@@ -33,6 +33,14 @@ pub enum Goal {
     NextLeader,
     /// The time from its only fault until a write succeeds.
     NextWrite,
+    /// A verdict, and the calls of the very first start. No earlier one has left its disks.
+    FirstStart,
+    /// Whether a system still works if it starts with the disks of an earlier start.
+    SecondStart,
+    /// Which tests of a command fail after it has been interrupted, and without any fault.
+    Leftovers,
+    /// Which of them still fail once every host has been restarted.
+    LeftoversOnDisk,
 }
 
 /// Where and how a run departs from that of its seed.

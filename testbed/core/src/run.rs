@@ -54,6 +54,9 @@ use crate::plan::{Goal, Plan};
 use crate::run::result::{Failure, RunResult, Shortfall};
 use crate::workload::{Client, Operations, WorkloadKind};
 
+/// Runs another plan on a cluster of its own, while no time passes in the present run.
+pub type RunAside = fn(&Plan) -> RunResult;
+
 /// A run in progress.
 pub struct Run {
     /// Its plan.
@@ -62,6 +65,8 @@ pub struct Run {
     pub record: Arc<RunRecorder>,
     /// What has gone wrong so far.
     pub failures: Vec<Failure>,
+    /// How to make a control run, if the backend can.
+    pub aside: Option<RunAside>,
     cluster: Arc<dyn Cluster>,
     /// The clients that are ready, until their sessions begin.
     ready: BTreeMap<u64, Box<dyn Client>>,
@@ -88,6 +93,7 @@ impl Run {
             plan,
             record,
             failures: Vec::new(),
+            aside: None,
             cluster,
             ready: BTreeMap::new(),
             watchers: Arc::default(),
@@ -168,12 +174,13 @@ impl Run {
             }
             WorkloadKind::Command(command) => {
                 let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
-                commands.drive(command, self.plan.seed).await;
+                commands.drive(command, &self.plan, self.aside).await;
                 self.tests = commands.take_tests();
+                self.notes = commands.take_notes();
                 self.failures.extend(commands.finish().await);
             }
         }
-        self.notes = nemesis.notes();
+        self.notes.extend(nemesis.notes());
         self.damaged = nemesis.damaged().await;
     }
 

@@ -79,10 +79,15 @@ pub fn password_in(text: &str) -> Option<&str> {
 
 /// Notes the secrets among some names and values. The name of one of the `files` is none.
 pub fn note(settings: impl IntoIterator<Item = (String, String)>, files: &[&Path]) {
+    note_declared(settings.into_iter().filter(|(name, value)| is_secret(name, value)), files);
+}
+
+/// The same for values that are declared as secrets, whatever their names are.
+pub fn note_declared(secrets: impl IntoIterator<Item = (String, String)>, files: &[&Path]) {
     let names = || files.iter().flat_map(|file| file.iter().chain(file.file_stem()));
 
-    let mut found = Vec::from_iter(settings);
-    found.retain(|(name, value)| is_secret(name, value));
+    let mut found = Vec::from_iter(secrets);
+    found.retain(|(_, value)| can_be_masked(value) || password_in(value).is_some());
 
     // A program may print the password of a URL by itself.
     for (name, url) in found.clone() {

@@ -7,6 +7,7 @@
 //! | `phases.rs` | start, actions and end of a run |
 //! | `command.rs` | the commands of a workload |
 //! | `start_up.rs` | crashes in the first start |
+//! | `supervisor.rs` | hosts that are started again after they have exited |
 //! | `diagnosis.rs` | what a message says about hosts that do not start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
 //! | `probe.rs`, `claims.rs`, `events.rs`, `fault_log.rs` | what is observed |
@@ -24,6 +25,7 @@ pub(crate) mod reach;
 mod records;
 mod roles;
 mod start_up;
+mod supervisor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use checker::NodeEvent;
+use checker::{NodeEvent, NodeEventKind};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use testbed::cluster::patience::backoff;
@@ -43,6 +45,7 @@ use testbed::problem::listed;
 use testbed::run::result::{Failure, Symptom};
 use testbed::spec::scenario::{DiskFault, Fault, Parameters, Target};
 use testbed::spec::system::Serves;
+use testbed::units::nanoseconds;
 use testbed::workload::Client;
 use tokio::time::{Instant, sleep};
 
@@ -53,6 +56,7 @@ use self::fault_log::FaultLog;
 use self::probe::Prober;
 use self::reach::Missed;
 use self::roles::KnownRoles;
+use self::supervisor::Supervised;
 use crate::client::{self, Alarm, ProbeClients};
 use crate::host::clock::RunClock;
 use crate::host::disks::Disks;
@@ -99,6 +103,8 @@ struct State {
     faulty: BTreeSet<Endpoint>,
     /// Hosts that have started more than once.
     restarted: BTreeSet<Endpoint>,
+    supervised: BTreeMap<Endpoint, Supervised>,
+    has_started: bool,
     has_crashed_in_start_up: bool,
     paused: BTreeSet<Endpoint>,
     suspended: BTreeSet<Endpoint>,
@@ -164,6 +170,21 @@ impl ServerCluster {
         }
     }
 
+    /// Adds an event of the runner.
+    fn note_event(&self, kind: NodeEventKind) {
+        let (index, time) = (self.stamp(), nanoseconds(self.now()));
+        let event = NodeEvent { index, time, node: None, incarnation: 0, sequence: 0, kind };
+        self.state().events.push(event);
+    }
+
+    /// Notes that a fault begins. From then on, it may be the cause of what the hosts do.
+    fn note_fault(&self) {
+        self.alarm.http.note_fault();
+        if self.state().has_started {
+            self.layout.note_fault();
+        }
+    }
+
     /// Reads the events that have been written so far.
     fn refreshed_state(&self) -> MutexGuard<'_, State> {
         let mut guard = self.state();
@@ -205,7 +226,7 @@ impl ServerCluster {
         // A fault may begin or end while the states are read, so both moments count.
         let faulty_before = self.state().faulty.clone();
         for (host, state) in self.call(|hosts| hosts.states()).await {
-            let Some(why) = state.ended else { continue };
+            let Some(why) = state.ended.filter(|_| !state.restarts) else { continue };
             if faulty_before.contains(&host) || self.state().faulty.contains(&host) {
                 continue;
             }
@@ -330,7 +351,9 @@ impl Cluster for ServerCluster {
     async fn signal_together(&self, faults: &[ResolvedFault]) {
         let mut signals = Vec::new();
         for fault in faults {
+            self.note_fault();
             self.state().faulty.extend(fault.takes_down());
+            fault.takes_down().into_iter().for_each(|host| self.layout.note_stop(host));
             signals.extend(match *fault {
                 ResolvedFault::Kill(host) => Some((host, Signal::SIGKILL)),
                 ResolvedFault::Stop(host) => Some((host, Signal::SIGTERM)),
@@ -344,7 +367,7 @@ impl Cluster for ServerCluster {
     }
 
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
-        self.alarm.http.note_fault();
+        self.note_fault();
         self.change(fault, true).await
     }
 
@@ -376,7 +399,7 @@ impl Cluster for ServerCluster {
         fault: DiskFault,
         rng: StdRng,
     ) -> Result<String, Unsupported> {
-        self.alarm.http.note_fault();
+        self.note_fault();
         let began = self.now();
         let mut done = match self.disks() {
             Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),

@@ -3,12 +3,15 @@
 //! Each message is complete: it includes its cause, and a remedy if there is one.
 
 mod docker;
+mod image;
 mod not_yet;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use self::docker::DockerError;
+pub use self::image::ImageError;
 pub use self::not_yet::NotYet;
 pub(crate) use self::not_yet::of_host;
 use testbed::cluster::Endpoint;
@@ -68,6 +71,13 @@ pub enum Error {
     Isolation(io::Error),
     #[error(transparent)]
     Docker(#[from] DockerError),
+    #[error("cannot use the image {name}: {error}")]
+    Image { name: String, error: Arc<ImageError> },
+    #[error(
+        "cannot mount {path} on {host}: {why}; remove that mount, or in a Compose file list its \
+         target under `ignore` in the service's x-splitbrain"
+    )]
+    Mount { host: Endpoint, path: PathBuf, why: String },
 
     // The start of a cluster. `how` is the exit status of a program, with the end of its log.
     #[error(transparent)]

@@ -9,6 +9,7 @@
 //! | `process.rs`, `strays.rs`, `log_pipe.rs` | a process, its descendants and its log |
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `files.rs`, `outputs.rs` | the root of a machine; the files that are copied out of it |
+//! | `volumes.rs` | where the mounts of images are |
 //! | `named.rs`, `environment.rs` | the paths and the variables of the user that a system needs |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `denied.rs`, `listener.rs` | the denied calls and the addresses that a message shows |
@@ -46,6 +47,7 @@ pub(crate) mod small_disk;
 pub(crate) mod strays;
 pub(crate) mod traffic;
 pub(crate) mod user;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -55,6 +57,7 @@ use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
+use testbed::run::RunAside;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::LinkConditions;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -64,7 +67,7 @@ use tokio::sync::oneshot;
 use self::clock::RunClock;
 use self::disks::Disks;
 use self::launch::{Launch, NativeProcess, Process};
-use self::layout::Layout;
+use self::layout::{Exit, Layout};
 use self::listener::Listener;
 use self::process::Signal;
 use self::relay::Relay;
@@ -228,6 +231,9 @@ pub(crate) trait Hardware: Sync {
 
     /// The open TCP connections of a machine with others.
     fn connections(&self, host: Endpoint) -> Vec<Connection>;
+
+    /// How to run another plan on other hardware of this kind.
+    fn aside(&self) -> RunAside;
 }
 
 /// State of a host.
@@ -237,6 +243,8 @@ pub(crate) struct State {
     pub(crate) is_alive: bool,
     /// How the first of them has ended, if one has, with the end of its log.
     pub(crate) ended: Option<String>,
+    /// Whether it is started again after that.
+    pub(crate) restarts: bool,
     /// Whether it has ended with success, as a server does that goes to the background.
     pub(crate) has_detached: bool,
     /// Whether its shell has not found a program, or could not run it.
@@ -247,11 +255,16 @@ impl State {
     /// The state of a host with these programs, which come from [`Launch::start_servers`].
     pub(crate) fn of(layout: &Layout, host: Endpoint, programs: &mut [impl Process]) -> Self {
         let mut servers = layout.servers(host).into_iter();
+        let mut restarts = false;
         let mut has_detached = false;
         let mut lacks_program = false;
         let ended = programs.iter_mut().find_map(|program| {
             let name = servers.next().and_then(|server| server.name);
-            has_detached = program.ended()?.success();
+            match layout.meaning_of_exit(host, program.ended()?) {
+                Exit::Done => return None,
+                Exit::Restarts => restarts = true,
+                Exit::Crash => has_detached = program.ended()?.success(),
+            }
             lacks_program = matches!(program.ended()?.code(), Some(126 | 127));
             let hint = if has_detached { "it must stay in the foreground; " } else { "" };
             let name = name.map_or(String::new(), |name| format!("{name}: "));
@@ -260,6 +273,7 @@ impl State {
 
         Self {
             ended,
+            restarts,
             has_detached,
             lacks_program,
             is_alive: programs.iter_mut().any(Process::is_alive),

@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 pub mod error;
 mod host;
+pub mod image;
 pub mod real;
 pub mod servers;
 pub mod stdio;

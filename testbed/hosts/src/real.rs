@@ -33,6 +33,7 @@ use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::{Capability, Scenario, Target};
+use testbed::spec::system::PartSection;
 use testbed::units::HumanDuration;
 use tokio::runtime::{Builder, Runtime};
 
@@ -64,6 +65,41 @@ pub enum RealBackend {
 
 /// Number of threads that the clients and the nemesis of one run share.
 const THREADS: usize = 2;
+
+impl RealBackend {
+    /// Why it could not run the cluster of a scenario, apart from any images.
+    pub(crate) fn unsupported_processes(self, scenario: &Scenario) -> Option<String> {
+        if scenario.cluster.nodes > NODES_MAX {
+            return Some(format!("it has more than {NODES_MAX} nodes"));
+        }
+
+        let system = scenario.variant();
+        let parts = scenario.topology().parts();
+        let lacks_commands =
+            scenario.topology().scopes().iter().any(|scope| scope.variant.has_only_containers())
+                || parts.iter().any(|part| {
+                    let PartSection { system, image, .. } = part.section;
+                    system.is_none() && image.is_none() && part.section.commands().next().is_none()
+                });
+        let is_composed = !system.kinds.is_empty()
+            || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
+
+        let why = match self {
+            Self::Docker if is_composed => {
+                "it has no containers for kinds, or for services with `system` or `nodes`; use \
+                 the backend local"
+            }
+            Self::Docker if system.docker.is_none() => {
+                "the system file has no [docker]; add it, or use the backend local"
+            }
+            Self::Local | Self::Plain if lacks_commands => {
+                "the system file starts only containers; use the backend docker"
+            }
+            _ => return None,
+        };
+        Some(why.to_owned())
+    }
+}
 
 impl Backend for RealBackend {
     fn name(&self) -> &'static str {
@@ -100,34 +136,10 @@ impl Backend for RealBackend {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
-        if scenario.cluster.nodes > NODES_MAX {
-            return Some(format!("it has more than {NODES_MAX} nodes"));
+        if scenario.topology().parts().iter().any(|part| part.section.image.is_some()) {
+            return Some("images run only in virtual time; use the backend virtual".to_owned());
         }
-
-        let system = scenario.variant();
-        let parts = scenario.topology().parts();
-        let lacks_commands =
-            scenario.topology().scopes().iter().any(|scope| scope.variant.has_only_containers())
-                || parts.iter().any(|part| {
-                    part.section.system.is_none() && part.section.commands().next().is_none()
-                });
-        let is_composed = !system.kinds.is_empty()
-            || parts.iter().any(|part| part.section.system.is_some() || part.hosts.len() > 1);
-
-        let why = match self {
-            Self::Docker if is_composed => {
-                "it has no containers for kinds, or for services with `system` or `nodes`; use \
-                 the backend local"
-            }
-            Self::Docker if system.docker.is_none() => {
-                "the system file has no [docker]; add it, or use the backend local"
-            }
-            Self::Local | Self::Plain if lacks_commands => {
-                "the system file starts only containers; use the backend docker"
-            }
-            _ => return None,
-        };
-        Some(why.to_owned())
+        self.unsupported_processes(scenario)
     }
 
     fn memory(&self, scenario: &Scenario) -> u64 {

@@ -19,6 +19,7 @@
 //! | `socket.rs`, `waiters.rs` | the runner's own connections, for probes |
 //! | `wire.rs` | the traffic between the machines, for the page of a run |
 //! | `setup.rs`, `cache.rs` | `setup` ahead of the run, and the cache of its result |
+//! | `first_start.rs` | the same for migrations, and the first start of a database |
 //! | `stacks.rs` | the stacks and the cores of processes |
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -27,6 +28,8 @@ mod cache;
 mod clock;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod driver;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod first_start;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod fork;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
@@ -75,6 +78,7 @@ mod run {
     }
 }
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,14 +90,16 @@ use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::on_new_thread;
 use testbed::run::until::Until;
-use testbed::spec::scenario::{Capability, Scenario};
+use testbed::spec::scenario::{Capability, Part, Scenario};
+use testbed::spec::system::text;
 
 use crate::cluster::ServerCluster;
 use crate::cluster::phases::Phases;
-use crate::error::NoVirtualTime;
+use crate::error::{Error, NoVirtualTime};
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
 use crate::host::progress::Progress;
+use crate::image::Image;
 use crate::real::RealBackend;
 
 /// Runs the servers of a system file in virtual time, so that a seed repeats a run.
@@ -165,7 +171,14 @@ impl Backend for Virtual {
     }
 
     fn unsupported_cluster(&self, scenario: &Scenario) -> Option<String> {
-        RealBackend::Local.unsupported_cluster(scenario)
+        RealBackend::Local.unsupported_processes(scenario)
+    }
+
+    fn images(
+        &self,
+        scenario: &Scenario,
+    ) -> Result<BTreeMap<String, String>, testbed::error::Error> {
+        Ok(images(scenario)?)
     }
 
     fn run(&self, plan: &Plan) -> RunResult {
@@ -183,6 +196,27 @@ impl Backend for Virtual {
     fn run_aside(&self, plan: &Plan) -> RunResult {
         Self::default().run(plan)
     }
+}
+
+/// Fetches the images of a scenario, before and after its upgrade. Returns their digests.
+fn images(scenario: &Scenario) -> Result<BTreeMap<String, String>, Error> {
+    let mut digests = BTreeMap::new();
+    for Part { scope, section, .. } in scenario.topology().parts() {
+        let Some(written) = &section.image else { continue };
+
+        let upgrade = scenario.upgrade().values();
+        let upgraded = |name: &str| upgrade.get(&scope.setting(name)).map(text);
+        let first = written.render(|name| scope.parameter(name));
+        let later = written.render(|name| upgraded(name).or_else(|| scope.parameter(name)));
+
+        for name in [first, later] {
+            match Image::find(&name, scope.dir()) {
+                Ok(image) => digests.insert(name, image.digest.clone()),
+                Err(error) => return Err(Error::Image { name, error }),
+            };
+        }
+    }
+    Ok(digests)
 }
 
 /// Performs a run in virtual time on a thread with its own descriptors. The run must open and close

@@ -13,13 +13,18 @@
 //! An overlay has inodes of its own. So the sockets, FIFOs and locks of the host's files connect a
 //! machine to nobody, although it sees their names.
 //!
+//! The root of a [`Container`] has the files of an image in place of the host's, and its volumes in
+//! place of the temporary directories.
+//!
 //! | file | content |
 //! |---|---|
 //! | `tree.rs` | a [`Root`]: what is at which path. It changes nothing |
 //! | `host.rs` | which overlays it takes to show a directory of the host |
+//! | `container.rs` | an image, its volumes, and the owners of its files |
 //! | `mounts.rs`, `step.rs` | the system calls that build a root, without privileges |
 //! | `user.rs` | the one user of a machine |
 
+mod container;
 mod entry;
 mod host;
 #[cfg(target_os = "linux")]
@@ -31,6 +36,7 @@ mod tree;
 #[cfg(target_os = "linux")]
 pub mod user;
 
+pub use self::container::{Container, Owner, Owners, Volume, VolumeSource};
 pub use self::entry::Entry;
 #[cfg(target_os = "linux")]
 pub use self::mounts::{Failure, Mounts};
@@ -40,7 +46,10 @@ pub use self::tree::Root;
 use std::path::Path;
 
 /// The directories that a machine keeps only until it boots again.
-pub const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
+pub const TEMPORARY: [&str; 4] = ["/tmp", "/var/tmp", "/run", SHARED_MEMORY];
+
+/// The only one of them that is temporary in a container, too.
+pub const SHARED_MEMORY: &str = "/dev/shm";
 
 /// The directory with the fixed paths of a machine. The host needs no such directory.
 pub const FIXED: &str = "/splitbrain";

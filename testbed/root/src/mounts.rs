@@ -8,6 +8,8 @@
 //! /.work    the work directories of the overlays
 //! /.root    the private layer again, with the mounts on it. It becomes the root
 //! ```
+//!
+//! For a container, `/.root` is an overlay of `/.layer` and the image.
 
 use std::ffi::{CStr, CString, OsStr};
 use std::io;
@@ -20,10 +22,11 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::MountFlags;
 use rustix::process::umask;
 
+use crate::container::{Container, VolumeSource};
 use crate::entry::Entry;
 use crate::step::{Action, Step};
 use crate::tree::Root;
-use crate::{TEMPORARY, is_temporary};
+use crate::{SHARED_MEMORY, TEMPORARY, is_temporary};
 
 const HOST: &str = "/.host";
 const LAYER: &str = "/.layer";
@@ -69,7 +72,10 @@ impl Mounts {
         for (path, entry) in &lasting {
             mounts.create(within(LAYER, path), entry, is_in_overlay(root, path));
         }
-        mounts.bind(LAYER, ROOT);
+        match &root.container {
+            Some(container) => mounts.mount_image(&container.image),
+            None => mounts.bind(LAYER, ROOT),
+        }
         for (path, entry) in &lasting {
             mounts.mount_privately(path, entry);
         }
@@ -92,7 +98,10 @@ impl Mounts {
         mounts.push(".", Action::Unmount);
 
         mounts.boot = mounts.steps.len();
-        mounts.renew_temporary(root.bytes_max);
+        match &root.container {
+            Some(container) => mounts.renew_volumes(container, root.bytes_max),
+            None => mounts.renew_temporary(root.bytes_max),
+        }
         for (path, entry) in of_boot {
             mounts.create(path.clone(), entry, false);
         }
@@ -112,7 +121,8 @@ impl Mounts {
         Ok(layer)
     }
 
-    /// Gives the root of the calling thread new [`TEMPORARY`] directories.
+    /// Gives the root of the calling thread new [`TEMPORARY`] directories, or mounts its volumes
+    /// again.
     ///
     /// # Errors
     /// If Linux refuses a step.
@@ -192,14 +202,7 @@ impl Mounts {
         let point = within(ROOT, path);
         match entry {
             Entry::Overlay { source, is_optional } => {
-                let work = format!("{WORK}/{}", self.steps.len());
-                self.push(&work, Action::Directory { mode: 0o755 });
-
-                let mut options = format!("userxattr,workdir={work},lowerdir=").into_bytes();
-                options.extend(escaped(&within(HOST, source)));
-                options.extend(b",upperdir=");
-                options.extend(escaped(&within(LAYER, path)));
-                self.mount(c"overlay", point, OsStr::from_bytes(&options)).is_optional =
+                self.overlay(&point, &[&within(HOST, source)], &within(LAYER, path)).is_optional =
                     *is_optional;
             }
             Entry::ReadOnly(source) => {
@@ -209,6 +212,26 @@ impl Mounts {
             Entry::ReadOnlyDirectory => self.protect(&point),
             _ => {}
         }
+    }
+
+    /// Puts the entries on top of an image. The upper layer is another directory, since those of
+    /// the other overlays must not be within it.
+    fn mount_image(&mut self, image: &Path) {
+        let upper = Path::new(WORK).join("upper");
+        self.push(&upper, Action::Directory { mode: 0o755 });
+        self.overlay(ROOT.as_ref(), &[LAYER.as_ref(), &within(HOST, image)], &upper);
+    }
+
+    /// Mounts an overlay. The topmost of its lower layers comes first.
+    fn overlay(&mut self, point: &Path, lower: &[&Path], upper: &Path) -> &mut Step {
+        let work = format!("{WORK}/{}", self.steps.len());
+        self.push(&work, Action::Directory { mode: 0o755 });
+
+        let mut options = format!("userxattr,workdir={work},lowerdir=").into_bytes();
+        options.extend(Vec::from_iter(lower.iter().copied().map(escaped)).join(&b':'));
+        options.extend(b",upperdir=");
+        options.extend(escaped(upper));
+        self.mount(c"overlay", point, OsStr::from_bytes(&options))
     }
 
     /// Mounts `/proc` and the terminals.
@@ -245,6 +268,52 @@ impl Mounts {
             let source = format!("{tmp}/{number}");
             self.push(&source, Action::Directory { mode: 0o1777 });
             self.bind(source, dir);
+        }
+    }
+
+    /// Mounts the volumes of a container anew. Those in memory share one new file system.
+    fn renew_volumes(&mut self, container: &Container, bytes_max: u64) {
+        let targets = container.volumes.iter().rev().map(|volume| &*volume.target);
+        for dir in [Path::new(SHARED_MEMORY); 2].into_iter().chain(targets) {
+            self.push(dir, Action::Unmount).is_optional = true; // The first boot finds none.
+        }
+
+        self.mount(c"tmpfs", SHARED_MEMORY, format!("size={bytes_max}"));
+        for volume in &container.volumes {
+            self.create_missing(&volume.target, matches!(volume.source, VolumeSource::File(_)));
+            match &volume.source {
+                VolumeSource::Directory(source) | VolumeSource::File(source) => {
+                    self.bind(source, &volume.target);
+                }
+                VolumeSource::Memory => self.bind_memory(&volume.target),
+            }
+        }
+        self.create_missing(&container.working_dir, false);
+        self.create_missing("/.dockerenv".as_ref(), true); // Programs look for it.
+        self.bind_memory(SHARED_MEMORY.as_ref());
+
+        // Until now, a mount point may have been missing in one.
+        for volume in container.volumes.iter().filter(|volume| volume.is_read_only) {
+            self.push(&volume.target, Action::ReadOnly { is_recursive: false });
+        }
+    }
+
+    /// Mounts a new directory of the file system at [`SHARED_MEMORY`].
+    fn bind_memory(&mut self, target: &Path) {
+        let source = format!("{SHARED_MEMORY}/{}", self.steps.len());
+        self.push(&source, Action::Directory { mode: 0o1777 });
+        self.bind(source, target);
+    }
+
+    /// Creates a directory or a file, and the directories above it, unless they exist.
+    fn create_missing(&mut self, path: &Path, is_file: bool) {
+        for part in Vec::from_iter(path.ancestors()).into_iter().rev().skip(1) {
+            let action = if is_file && part == path {
+                Action::File { content: Vec::new(), mode: 0o644 }
+            } else {
+                Action::Directory { mode: 0o755 }
+            };
+            self.push(part, action).is_optional = true;
         }
     }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
+use crate::container::Container;
 use crate::entry::Entry;
 use crate::host::{self, Host};
-use crate::{FIXED, TEMPORARY};
+use crate::{FIXED, SHARED_MEMORY, TEMPORARY};
 
 /// The directories in which programs expect to write. The user owns them, whoever does on the host.
 const USUAL_PLACES: &str = "/etc /home /mnt /opt /srv /usr/local /usr/local/bin /var/cache \
@@ -35,6 +36,8 @@ pub struct Root {
     pub ignores_permissions: bool,
     /// The bytes that the private layer holds, and likewise the temporary directories together.
     pub bytes_max: u64,
+    /// The image that lies beneath the entries, if it has one.
+    pub container: Option<Container>,
     /// Each entry has one for its parent.
     pub(crate) entries: BTreeMap<PathBuf, Entry>,
     /// What is at another path than on the host. A directory comes before those in it.
@@ -52,29 +55,13 @@ impl Root {
     /// A root with the files of the host as they are now, except the temporary ones.
     pub fn of_host() -> Self {
         let host = Host::read();
-        let entries = host.entries("/".as_ref(), "/".as_ref()).into_iter().collect();
-        let mut root = Self {
-            is_read_only: false,
-            ignores_permissions: false,
-            bytes_max: 4 << 30,
-            entries,
-            moves: Vec::new(),
-            host,
-        };
+        let mut root = Self::new(host.entries("/".as_ref(), "/".as_ref()), host);
 
         for dir in USUAL_PLACES.split(' ').flat_map(fs::canonicalize) {
             root.put(dir, Entry::Directory);
         }
-        for dir in TEMPORARY.into_iter().chain([FIXED, "/proc", "/dev/pts"]) {
+        for dir in TEMPORARY {
             root.put(dir, Entry::Directory);
-        }
-
-        let dev = Path::new("/dev");
-        for device in DEVICES.map(|name| dev.join(name)).into_iter().filter(|path| path.exists()) {
-            root.put(&device, Entry::ReadOnly(device.clone()));
-        }
-        for (name, target) in LINKS_IN_DEV {
-            root.put(dev.join(name), Entry::Link(target.into()));
         }
 
         // Packages expect their directories, such as `/run/mysqld`. NixOS reaches all programs
@@ -85,6 +72,39 @@ impl Root {
             } else if path.is_dir() {
                 root.put(path, Entry::Directory);
             }
+        }
+        root
+    }
+
+    /// A root with the files of an image. It has nothing of the host but what is
+    /// [shown](Self::show).
+    pub fn of_container(container: Container) -> Self {
+        // To the kernel, all users of the image are one, so none must be kept from a file.
+        let root = Self::new(Vec::new(), Host::read());
+        Self { ignores_permissions: true, container: Some(container), ..root }
+    }
+
+    /// A root with some entries, the devices, and the directories of the kernel.
+    fn new(entries: Vec<(PathBuf, Entry)>, host: Host) -> Self {
+        let mut root = Self {
+            is_read_only: false,
+            ignores_permissions: false,
+            bytes_max: 4 << 30,
+            container: None,
+            entries: entries.into_iter().collect(),
+            moves: Vec::new(),
+            host,
+        };
+        for dir in [FIXED, "/proc", "/dev/pts", SHARED_MEMORY] {
+            root.put(dir, Entry::Directory);
+        }
+
+        let dev = Path::new("/dev");
+        for device in DEVICES.map(|name| dev.join(name)).into_iter().filter(|path| path.exists()) {
+            root.put(&device, Entry::ReadOnly(device.clone()));
+        }
+        for (name, target) in LINKS_IN_DEV {
+            root.put(dev.join(name), Entry::Link(target.into()));
         }
         root
     }
@@ -114,9 +134,9 @@ impl Root {
         self.entries.insert(path, entry);
     }
 
-    /// Shows a file or a directory of the host at another path. Its real path, which must have no
-    /// links, becomes a link to that. Move a directory before those in it.
-    pub fn move_to(&mut self, real: &Path, seen: &Path) {
+    /// Shows a file or a directory of the host at another path. Its real path must have no links.
+    /// Show a directory before those in it.
+    pub fn show(&mut self, real: &Path, seen: &Path) {
         self.put(seen, Entry::Directory);
         for (path, entry) in self.host.entries(real, seen) {
             // Root has an id for everybody.
@@ -127,13 +147,18 @@ impl Root {
             }
             self.entries.insert(path, entry);
         }
+        self.moves.push(Move { real: real.to_owned(), seen: seen.to_owned() });
+    }
+
+    /// The same, and the real path becomes a link to the other one.
+    pub fn move_to(&mut self, real: &Path, seen: &Path) {
+        self.show(real, seen);
 
         // A link cannot take the place of a directory such as `/tmp` or `/var`.
         let mut standard = host::left_out().chain(USUAL_PLACES.split(' ').map(Path::new));
         if !standard.any(|dir| dir.starts_with(real)) && !real.starts_with(FIXED) {
             self.put(real, Entry::Link(seen.to_owned()));
         }
-        self.moves.push(Move { real: real.to_owned(), seen: seen.to_owned() });
     }
 
     /// Hides a path of the host wherever the root shows it.
@@ -166,7 +191,8 @@ impl Root {
     /// The path of the host that programs see at a path, unless they have changed it. It need not
     /// exist. `None` if the root has something of its own there.
     pub fn host_path(&self, seen: &Path) -> Option<PathBuf> {
-        let seen = self.resolve(seen);
+        let in_volume = self.container.as_ref().and_then(|container| container.at_source(seen));
+        let seen = self.resolve(in_volume.as_deref().unwrap_or(seen));
         let mut entries = seen.ancestors().filter_map(|path| self.entries.get(path));
         if entries
             .any(|entry| matches!(entry, Entry::File(_) | Entry::Hidden | Entry::EmptyDirectory))
@@ -175,7 +201,19 @@ impl Root {
         }
 
         let moved = self.moves.iter().find_map(|moved| rebased(&seen, &moved.seen, &moved.real));
-        moved.or_else(|| (!host::left_out().any(|dir| seen.starts_with(dir))).then_some(seen))
+        let is_in_place =
+            || self.container.is_none() && !host::left_out().any(|dir| seen.starts_with(dir));
+        moved.or_else(|| is_in_place().then(|| seen.clone()))
+    }
+
+    /// The same, or else the path of the file in the unpacked image.
+    pub fn source_of(&self, seen: &Path) -> Option<PathBuf> {
+        match &self.container {
+            Some(container) if container.volume_of(seen).is_none() => {
+                rebased(seen, "/".as_ref(), &container.image)
+            }
+            _ => self.host_path(seen),
+        }
     }
 
     /// Follows the root's own links, and each `..`. The links within an overlay stay.

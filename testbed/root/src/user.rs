@@ -35,12 +35,13 @@ pub fn map_ids(process: u32) -> io::Result<()> {
 }
 
 /// Lets the programs that the calling thread starts use the files of all users that its namespace
-/// maps, as root can. It allocates no memory.
+/// maps, as root can. Entry points of images also expect that they can drop capabilities. It
+/// allocates no memory.
 ///
 /// # Errors
 /// If the thread lacks the capabilities of its namespace.
 pub fn ignore_permissions() -> io::Result<()> {
-    let kept = CapabilitySet::DAC_OVERRIDE | CapabilitySet::FOWNER;
+    let kept = CapabilitySet::DAC_OVERRIDE | CapabilitySet::FOWNER | CapabilitySet::SETPCAP;
 
     // Only an inheritable capability can become ambient, and so survive an `exec`.
     let mut sets = thread::capabilities(None)?;

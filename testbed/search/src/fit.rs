@@ -31,7 +31,7 @@ const ELEMENT_BYTES: f64 = 32.0;
 /// Checks that the backend supports everything that a scenario needs, within a memory limit.
 ///
 /// # Errors
-/// Names the first unsupported fault or feature, or the memory that a run would need.
+/// Names the first unsupported fault, feature or image, or the memory that a run would need.
 pub fn check(backend: &dyn Backend, file: &ScenarioFile, limit: ByteSize) -> Result<(), Error> {
     let scenario = &file.scenario;
     let repertoire = Repertoire::new(backend, file);
@@ -49,6 +49,7 @@ pub fn check(backend: &dyn Backend, file: &ScenarioFile, limit: ByteSize) -> Res
     }
     check_changes(backend, file)?;
     check_promises(scenario)?;
+    backend.images(scenario)?;
 
     let needed = memory(scenario).saturating_add(backend.memory(&with_full_disks(file)));
     if needed > limit.0 {

@@ -138,6 +138,7 @@ fn path_of(backend: &dyn Backend, scenario: &Scenario) -> Option<PathBuf> {
     let variables = BTreeMap::from_iter(env::vars_os().filter(|(name, _)| !is_of_shell(name)));
     let program = Version::of(&env::current_exe().ok()?)?;
 
+    let systems = (systems, backend.images(scenario).ok()?);
     let key =
         hash((scenario.to_toml(), systems, flags, variables, env::current_dir().ok()?, program));
     Some(Cache::Survey.dir()?.join(key).with_extension(EXTENSION))

@@ -24,6 +24,7 @@ use crate::clock::Clock;
 use crate::cluster::{Cluster, FileCopy};
 use crate::config::Machine;
 use crate::error::{Error, Liberty, failed};
+use crate::identity::Credentials;
 use crate::sys::{self, Registers, Resume, Stop};
 use crate::tracee::backoff::hash_state;
 use crate::tracee::descriptor::{Description, DescriptionId, Handle, Poller, Watch};
@@ -121,6 +122,12 @@ impl Call<'_> {
 
     pub(crate) fn machine(&mut self) -> &mut Machine {
         &mut self.cluster.machines[self.tracee.machine]
+    }
+
+    /// Its user, if its machine has an image.
+    pub(crate) fn credentials(&mut self) -> Option<&mut Credentials> {
+        let process = self.process().inner_id;
+        self.machine().credentials.get_mut(&process)
     }
 
     pub(crate) fn clock(&self) -> &Clock {

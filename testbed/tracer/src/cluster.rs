@@ -100,10 +100,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Records an absolute path as an input of the run, unless the run has made that file.
+    /// Records an absolute path as an input of the run, unless the run has made that file, or an
+    /// image has it.
     pub(crate) fn note_opened(&mut self, path: PathBuf) {
         if self.opened.len() < OPENED_MAX && !path.starts_with(root::RUN) {
-            self.opened.insert(path);
+            self.opened.extend(self.files.without_image(path));
         }
     }
 }

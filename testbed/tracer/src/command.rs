@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use crate::breakpoint::Breakpoint;
 use crate::hook::Hook;
+use crate::identity::Credentials;
 
 /// A program, and every input that its behaviour may depend on.
 #[derive(Clone, Debug, Default)]
 pub struct Command {
     /// Its name in the log of calls.
     pub name: String,
-    /// Path of the program. `PATH` is not searched.
+    /// Path of the program. A bare name is searched in the `PATH` of its environment.
     pub program: PathBuf,
     /// Arguments, without the program name.
     pub arguments: Vec<OsString>,
@@ -20,6 +21,11 @@ pub struct Command {
     pub environment: Vec<(OsString, OsString)>,
     /// The working directory, as the program sees it. By default it is `/`.
     pub working_dir: Option<PathBuf>,
+    /// Its user, if its machine has an image. By default that is root.
+    pub credentials: Credentials,
+    /// Whether its first process stands for all, as in a container: only that gets the signal to
+    /// stop, and its end kills the others.
+    pub is_container: bool,
     /// Seed of the program's random bytes and thread schedule.
     pub seed: u64,
     /// Whether stdin stays open for input. Otherwise it is at its end.

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use root::Root;
+use root::{Owners, Root};
 use world::Network;
 
 use crate::clock::{Clock, UPTIME};
 use crate::disk::Disk;
+use crate::identity::Credentials;
 use crate::init::Init;
 
 /// No program gets an id up to this one. Tools take the lowest ids for those of the kernel.
@@ -22,6 +23,8 @@ pub struct Config {
     /// The directory of the run, without symbolic links. Programs see it at [`root::RUN`], and
     /// their changes of it are real.
     pub directory: PathBuf,
+    /// The [owners](crate::Tracer::owners) that an earlier tracer has left in that directory.
+    pub owners: Owners,
     /// What the wall clocks show at time zero, as the time since 1970.
     pub date: Duration,
     /// Whether the machines share no state, and keep none but what is on their disks. Their roots
@@ -44,12 +47,16 @@ pub struct Config {
 ///
 /// It has its own root, process ids, System V IPC and abstract sockets.
 pub struct Machine {
-    /// Its host name.
+    /// Its name in logs and messages.
     pub name: String,
+    /// The name that its programs see. By default it is the same.
+    pub host_name: String,
     /// Its address in the network.
     pub address: Ipv4Addr,
     /// The names in its `/etc/hosts`. By default they are those of all machines.
     pub known_hosts: Option<Vec<(String, Ipv4Addr)>>,
+    /// The ports of `localhost` that lead to other machines, as Docker's published ones do.
+    pub forwarded_ports: BTreeMap<u16, SocketAddrV4>,
     /// Its time, as a function of the time of the run.
     pub clock: world::Clock,
     /// Number of processors that its programs see, 1 to 32. They still run one thread at a time.
@@ -65,20 +72,27 @@ pub struct Machine {
     pub(crate) time: Clock,
     /// Its first process, from its first program on.
     pub(crate) init: Option<Init>,
+    /// Those of its earlier roots. While they live, no other root gets the numbers of their files.
+    pub(crate) former_inits: Vec<Init>,
     pub(crate) power_losses: u32,
     /// The id of its newest process or thread, as programs see it.
     pub(crate) last_pid: i32,
     /// When each process has started, by that id, in nanoseconds since the boot.
     pub(crate) start_times: BTreeMap<i32, u64>,
+    /// The user of each process, by the same id, if the machine has an image.
+    pub(crate) credentials: BTreeMap<i32, Credentials>,
 }
 
 impl Machine {
     /// A machine with an exact clock and two processors, and without a disk.
     pub fn new(name: impl Into<String>, address: Ipv4Addr, root: Root) -> Self {
+        let name = name.into();
         Self {
-            name: name.into(),
+            host_name: name.clone(),
+            name,
             address,
             known_hosts: None,
+            forwarded_ports: BTreeMap::new(),
             clock: world::Clock::default(),
             cpus: 2,
             disk: None,
@@ -86,14 +100,30 @@ impl Machine {
             root,
             time: Clock::default(),
             init: None,
+            former_inits: Vec::new(),
             power_losses: 0,
             last_pid: RESERVED_PIDS,
             start_times: BTreeMap::new(),
+            credentials: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn note_start(&mut self, process: i32) {
+    pub(crate) fn has_image(&self) -> bool {
+        self.root.container.is_some()
+    }
+
+    /// The server in its `resolv.conf`. The tracer answers at that of Docker, which configs of
+    /// nginx name. Nothing listens at the other, so a name that `/etc/hosts` lacks fails at once.
+    pub(crate) fn dns(&self) -> SocketAddrV4 {
+        SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, if self.has_image() { 11 } else { 1 }), 53)
+    }
+
+    /// Notes a new process. Its user matters only in an image.
+    pub(crate) fn note_start(&mut self, process: i32, user: Option<Credentials>) {
         self.start_times.insert(process, UPTIME + self.time.now());
+        if let Some(user) = user.filter(|_| self.has_image()) {
+            self.credentials.insert(process, user);
+        }
     }
 
     /// Its processors, with one bit for each.

@@ -172,6 +172,17 @@ impl Disk {
         self.cache().outside.clone()
     }
 
+    /// Forgets those files. They count as a part of the installation.
+    pub fn forget_outside(&self) {
+        self.cache().outside = Outside::default();
+    }
+
+    /// Lets [`Outside::read_back`] have those of them that are read from now on. Only the first
+    /// call counts: afterwards, what a program writes in each start could not be told from data.
+    pub fn watch_outside(&self) {
+        self.cache().outside.watch();
+    }
+
     /// The regular files that are not empty, in the order of their paths.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {

@@ -190,7 +190,7 @@ fn on_host(pid: Pid, root: &Root, path: &Path, directory: &Path) -> Option<PathB
     let version = |file: fs::Metadata| (file.len(), file.modified().ok());
 
     let seen = version(file.metadata().ok()?);
-    if let Some(real) = root.host_path(path)
+    if let Some(real) = root.source_of(path)
         && real.metadata().is_ok_and(|real| version(real) == seen)
     {
         return Some(real);

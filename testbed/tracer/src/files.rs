@@ -3,7 +3,11 @@
 //! A disk has the table of its own files, so their numbers and times survive a new tracer. One more
 //! table has all other files. Hermetic machines each have their own, since its numbers and times
 //! would show what the others do.
+//!
+//! A container sees a volume at another path than its source has. Paths are those of the machine
+//! whose program is running.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::os::fd::AsRawFd;
@@ -11,12 +15,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use root::{RUN, Root, is_temporary};
+use root::{Container, Owner, Owners, RUN, Root, is_temporary};
 use siphasher::sip::SipHasher13;
 
 use crate::abi::SECOND;
 use crate::config::Config;
 use crate::disk::Disk;
+use crate::identity::owners_beneath;
 use crate::inodes::{FileId, Inode, Inodes, Origin, Times};
 use crate::sys;
 
@@ -54,6 +59,13 @@ struct MountedDisk {
     seen: PathBuf,
 }
 
+/// The root of a machine with an image.
+struct ImageRoot {
+    root: Root,
+    /// The owners that its programs have given to the paths that no other machine has.
+    owners: Owners,
+}
+
 /// The files of a tracer.
 pub(crate) struct Files {
     disks: Vec<MountedDisk>,
@@ -61,8 +73,15 @@ pub(crate) struct Files {
     /// The hermetic machine whose table `others` is, and the tables of the rest.
     viewer: usize,
     unused_tables: BTreeMap<usize, Inodes>,
-    /// The root of any machine. All have the host's files at the same paths.
+    /// The root of any machine without an image. All have the host's files at the same paths.
     root: Root,
+    /// The machines with an image.
+    images: BTreeMap<usize, ImageRoot>,
+    /// The machine whose program is running.
+    pub(crate) running: usize,
+    /// The owners that programs have given to paths in the directory of the run. An entry outlives
+    /// its file, which a fault of the disk may bring back.
+    pub(crate) owners: Owners,
     /// The times of the files that have no others.
     date: Times,
 }
@@ -75,11 +94,6 @@ pub(crate) fn seen_path(file: &impl AsRawFd) -> PathBuf {
 /// The inode number of a file of the host.
 pub(crate) fn number_of(path: &Path) -> u64 {
     SipHasher13::new().hash(path.as_os_str().as_encoded_bytes()) % (FIRST_NUMBER - 1) + 1
-}
-
-/// The origin of a file that is created at a path.
-pub(crate) fn origin_of_new(path: &Path) -> Origin {
-    if is_temporary(path) { Origin::Temporary } else { Origin::Run }
 }
 
 impl Files {
@@ -97,14 +111,99 @@ impl Files {
             disks.push(MountedDisk { machine, disk, seen: Path::new(RUN).join(below) });
         }
 
-        Self {
+        let of_host = config.machines.iter().find(|machine| !machine.has_image());
+        let mut files = Self {
             disks,
             others: Inodes::default(),
             viewer: 0,
             unused_tables: BTreeMap::new(),
-            root: config.machines[0].root.clone(),
+            root: of_host.unwrap_or(&config.machines[0]).root.clone(),
+            images: BTreeMap::new(),
+            running: 0,
+            owners: config.owners.clone(),
             date: Times::all(config.date.as_nanos() as i64),
+        };
+        for (index, machine) in config.machines.iter().enumerate() {
+            files.set_root(index, &machine.root);
         }
+        files
+    }
+
+    /// Notes the root that a machine gets.
+    pub(crate) fn set_root(&mut self, machine: usize, root: &Root) {
+        if root.container.is_some() {
+            self.images.insert(machine, ImageRoot { root: root.clone(), owners: Owners::new() });
+        }
+    }
+
+    fn container(&self) -> Option<&Container> {
+        self.images.get(&self.running)?.root.container.as_ref()
+    }
+
+    /// The path below the source of its volume, if a path is in one.
+    fn at_source<'p>(&self, path: &'p Path) -> Cow<'p, Path> {
+        let in_volume = self.container().and_then(|container| container.at_source(path));
+        in_volume.map_or(Cow::Borrowed(path), Cow::Owned)
+    }
+
+    /// A path as a machine without an image sees it. `None` if it is in an image, or in a volume.
+    pub(crate) fn without_image(&self, path: PathBuf) -> Option<PathBuf> {
+        match self.images.get(&self.running) {
+            Some(image) => {
+                image.root.container.as_ref()?.volume_of(&path)?;
+                Some(self.root.seen_path(&image.root.host_path(&path)?))
+            }
+            None => Some(path),
+        }
+    }
+
+    fn is_temporary(&self, path: &Path) -> bool {
+        self.container()
+            .map_or_else(|| is_temporary(path), |container| container.is_in_memory(path))
+    }
+
+    /// The origin of a file that is created at a path.
+    pub(crate) fn origin_of_new(&self, path: &Path) -> Origin {
+        if self.is_temporary(path) { Origin::Temporary } else { Origin::Run }
+    }
+
+    /// The table that has the owner of a path, and its key there.
+    fn owners_of(&mut self, path: &Path) -> Option<(&mut Owners, PathBuf)> {
+        let source = self.at_source(path).into_owned();
+        if source.starts_with(RUN) {
+            return Some((&mut self.owners, source));
+        }
+        Some((&mut self.images.get_mut(&self.running)?.owners, source))
+    }
+
+    fn owner_at(&mut self, path: &Path) -> Owner {
+        let given = self.owners_of(path).and_then(|(owners, key)| owners.get(&key).copied());
+        given.or_else(|| Some(self.container()?.first_owner(path))).unwrap_or_default()
+    }
+
+    /// Gives a file, which has this path, to an owner.
+    pub(crate) fn set_owner(&mut self, file: FileInfo, path: &Path, owner: Owner) {
+        self.update(file, |inode| inode.owner = owner);
+        if let Some((owners, key)) = self.owners_of(path) {
+            owners.insert(key, owner);
+        }
+    }
+
+    /// Notes that a file has a further name, or a new one. That of a directory changes the paths of
+    /// the files in it.
+    pub(crate) fn note_new_name(&mut self, file: FileInfo, old: Option<&Path>, new: &Path) {
+        if self.container().is_none() {
+            return;
+        }
+
+        let before = old.and_then(|old| self.owners_of(old));
+        let moved = before.map(|(owners, key)| owners_beneath(owners, &key)).unwrap_or_default();
+        if let Some((owners, key)) = self.owners_of(new) {
+            owners.extend(
+                moved.into_iter().map(|(rest, owner)| (key.iter().chain(&rest).collect(), owner)),
+            );
+        }
+        self.set_owner(file, new, file.inode.owner);
     }
 
     /// As [`Root::host_path`].
@@ -147,6 +246,7 @@ impl Files {
 
     /// The place of a path that has no symbolic links, if the faults of a disk affect it.
     pub(crate) fn place(&self, path: &Path) -> Option<Place> {
+        let path = self.at_source(path);
         self.disks.iter().find_map(|MountedDisk { machine, disk, seen }| {
             let path = path.strip_prefix(seen).ok()?;
             let is_exempt = disk.cache().config.exempt.contains(path);
@@ -156,6 +256,7 @@ impl Files {
 
     /// Whether a path is in the directory of a disk, even if it is exempt from faults.
     pub(crate) fn is_in_a_disk(&self, path: &Path) -> bool {
+        let path = self.at_source(path);
         self.disks.iter().any(|mounted| path.starts_with(&mounted.seen))
     }
 
@@ -190,13 +291,14 @@ impl Files {
         if has_no_name && path.as_os_str().as_encoded_bytes().starts_with(b"/memfd:") {
             return self.add(id, path, Origin::Temporary, self.date);
         }
-        if path.starts_with(RUN) || is_temporary(path) || has_no_name {
-            return self.add(id, path, origin_of_new(path), self.date);
+        if self.at_source(path).starts_with(RUN) || self.is_temporary(path) || has_no_name {
+            return self.add(id, path, self.origin_of_new(path), self.date);
         }
 
         // Caches of compiled code depend on the times of files. Those of a directory change
         // whenever anybody puts a file in it.
-        let real = self.host_path(path).and_then(|real| real.symlink_metadata().ok());
+        let root = self.images.get(&self.running).map_or(&self.root, |image| &image.root);
+        let real = root.source_of(path).and_then(|real| real.symlink_metadata().ok());
         let times = real.filter(Metadata::is_file).map_or(self.date, |real| {
             let seconds = real.mtime().saturating_mul(SECOND.cast_signed());
             Times::all(seconds.saturating_add(real.mtime_nsec()))
@@ -218,7 +320,8 @@ impl Files {
         }
 
         let machine = self.place(path).map(|place| place.machine);
-        let inode = self.with_table(machine, |table| table.add(id, origin, times));
+        let owner = self.owner_at(path);
+        let inode = self.with_table(machine, |table| table.add(id, origin, owner, times));
         FileInfo { id, machine, inode }
     }
 

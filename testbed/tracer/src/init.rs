@@ -6,15 +6,16 @@ use std::ffi::{CString, OsStr};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::ptrace::{self, Options};
 use nix::unistd::Pid;
-use root::{Failure, Mounts, Root};
+use root::{Failure, Mounts, Root, SHARED_MEMORY};
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 
 pub(crate) use self::child::Filters;
@@ -83,7 +84,7 @@ impl Init {
             });
         }
 
-        init.temporary_device = init.device_of(Path::new("/tmp"));
+        init.temporary_device = init.device_of(Path::new(SHARED_MEMORY));
         Ok(init)
     }
 
@@ -98,12 +99,12 @@ impl Init {
     pub(crate) fn spawn(&mut self, command: &Command, inner_id: i32) -> Result<Child, Error> {
         if self.temporary_device.is_none() {
             self.order(child::REBOOT)?;
-            self.temporary_device = self.device_of(Path::new("/tmp"));
+            self.temporary_device = self.device_of(Path::new(SHARED_MEMORY));
         }
 
         // `init` waits in a call whose first argument is the address for the order.
         let address = registers(self.pid)?.rdi;
-        let order = encode(command, address)?;
+        let order = encode(command, &self.find_program(command)?, address)?;
         sys::write(self.pid, Ptr::new(address), &order).map_err(failed("process_vm_writev"))?;
 
         let pid = self.order(inner_id.into())?.ok_or_else(|| failed("clone")(Errno::EAGAIN))?;
@@ -114,6 +115,23 @@ impl Init {
         sys::resume(self.pid, Resume::With(0));
         self.follow()?;
         child
+    }
+
+    /// The path of the program of a command on this machine.
+    fn find_program(&self, command: &Command) -> Result<PathBuf, Error> {
+        if command.program.as_os_str().as_bytes().contains(&b'/') {
+            return Ok(command.program.clone());
+        }
+
+        let is_executable = |path: &PathBuf| {
+            let file = sys::resolve(self.pid, path, 0).and_then(|file| file.metadata().ok());
+            file.is_some_and(|file| file.is_file() && file.mode() & 0o111 != 0)
+        };
+        let lists = command.environment.iter().filter(|(name, _)| name == "PATH");
+        let here = command.working_dir.clone().unwrap_or_default();
+        let dirs = lists.flat_map(|(_, list)| std::env::split_paths(list));
+        let mut paths = dirs.map(|dir| here.join(dir).join(&command.program));
+        paths.find(is_executable).ok_or_else(|| Error::Exec(Errno::ENOENT.into()))
     }
 
     /// Collects the orphans that have ended. Their ids are free afterwards, and their processor
@@ -217,7 +235,7 @@ pub(crate) fn c_string(text: impl AsRef<OsStr>) -> Result<CString, Error> {
 }
 
 /// The bytes of an [`Order`] and of its strings, for an address in `init`.
-fn encode(command: &Command, address: u64) -> Result<Vec<u8>, Error> {
+fn encode(command: &Command, program: &Path, address: u64) -> Result<Vec<u8>, Error> {
     let mut bytes = vec![0; size_of::<Order>()];
     let mut append = |part: &[u8]| {
         bytes.extend(part);
@@ -226,13 +244,13 @@ fn encode(command: &Command, address: u64) -> Result<Vec<u8>, Error> {
     let mut append_text =
         |text: &OsStr| Ok::<_, Error>(append(c_string(text)?.as_bytes_with_nul()));
 
-    let program = append_text(command.program.as_os_str())?;
+    let program = append_text(program.as_os_str())?;
     let working_dir = match &command.working_dir {
         Some(dir) => append_text(dir.as_ref())?,
         None => 0,
     };
 
-    let mut arguments = vec![program];
+    let mut arguments = vec![append_text(command.program.as_os_str())?];
     for argument in &command.arguments {
         arguments.push(append_text(argument)?);
     }

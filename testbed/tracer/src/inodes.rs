@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;
 
+use root::Owner;
 use rustix::fs::Stat;
 
 /// Identity of a file for the kernel, which reuses it once the file is gone. It differs between
@@ -71,6 +72,8 @@ pub(crate) enum Origin {
 pub(crate) struct Inode {
     pub(crate) serial: Serial,
     pub(crate) origin: Origin,
+    /// Its owner, as the programs of an image see it.
+    pub(crate) owner: Owner,
     pub(crate) times: Times,
     /// Its times at its creation or its last sync. Only a hermetic disk follows them.
     synced_times: Times,
@@ -100,13 +103,13 @@ impl Inodes {
         self.known.get_mut(&id)
     }
 
-    pub(crate) fn add(&mut self, id: FileId, origin: Origin, times: Times) -> Inode {
+    pub(crate) fn add(&mut self, id: FileId, origin: Origin, owner: Owner, times: Times) -> Inode {
         // How many of the host's files a program looks at must not change the numbers of its own.
         if !matches!(origin, Origin::Host { .. }) {
             self.added += 1;
         }
         let serial = Serial(self.added);
-        let inode = Inode { serial, origin, times, synced_times: times, is_unlinked: false };
+        let inode = Inode { serial, origin, owner, times, synced_times: times, is_unlinked: false };
         self.known.insert(id, inode);
         inode
     }

@@ -32,12 +32,13 @@ pub(crate) struct Launcher {
     flags: i32,
     directory: PathBuf,
     is_hermetic: bool,
-    filters: Filters,
+    /// Those of a machine without an image, and with one.
+    filters: [Filters; 2],
     all_hosts: Vec<(String, Ipv4Addr)>,
 }
 
 impl Launcher {
-    pub(crate) fn new(config: &Config, filters: Filters) -> Self {
+    pub(crate) fn new(config: &Config, filters: [Filters; 2]) -> Self {
         pin::pin_thread();
 
         let mut flags =
@@ -62,7 +63,10 @@ impl Launcher {
     pub(crate) fn boot<'m>(&self, machine: &'m mut Machine) -> Result<&'m mut Init, Error> {
         let init = match machine.init.take() {
             Some(init) => init,
-            None => Init::start(self.flags, &self.root_of(machine), self.filters)?,
+            None => {
+                let filters = self.filters[usize::from(machine.has_image())];
+                Init::start(self.flags, &self.root_of(machine), filters)?
+            }
         };
         Ok(machine.init.insert(init))
     }
@@ -76,13 +80,20 @@ impl Launcher {
         }
 
         let mut hosts = "127.0.0.1 localhost\n::1 ip6-localhost\n".to_owned();
-        for (name, address) in machine.known_hosts.as_ref().unwrap_or(&self.all_hosts) {
-            hosts += &format!("{address} {name}\n");
+        let known = machine.known_hosts.as_ref().unwrap_or(&self.all_hosts);
+        for (name, address) in known {
+            // An image asks DNS for a name with several addresses, and so gets them in turn.
+            let is_ambiguous = || known.iter().any(|other| other.0 == *name && other.1 != *address);
+            if !(machine.has_image() && is_ambiguous()) {
+                hosts += &format!("{address} {name}\n");
+            }
+        }
+        if machine.host_name != machine.name {
+            hosts += &format!("{} {}\n", machine.address, machine.host_name);
         }
         root.put("/etc/hosts", Entry::File(hosts));
-        root.put("/etc/hostname", Entry::File(format!("{}\n", machine.name)));
-        // Nothing listens there, so other names fail at once.
-        root.put("/etc/resolv.conf", Entry::File("nameserver 127.0.0.1\n".to_owned()));
+        root.put("/etc/hostname", Entry::File(format!("{}\n", machine.host_name)));
+        root.put("/etc/resolv.conf", Entry::File(format!("nameserver {}\n", machine.dns().ip())));
 
         let sys = Path::new("/sys");
         root.put(sys, Entry::ReadOnlyDirectory);

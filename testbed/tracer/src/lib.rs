@@ -52,6 +52,7 @@
 //! | `dump.rs`, `core_file.rs` | a process as a debugger needs it |
 //! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
+//! | `identity.rs` | the users of an image |
 //! | `watchdog.rs` | threads that do not reach their next call |
 //! | `symbol.rs`, `mapping.rs` | the function and the file at an address of a process |
 //! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
@@ -72,6 +73,7 @@ mod error;
 mod files;
 mod footprint;
 mod hook;
+mod identity;
 mod init;
 mod inodes;
 mod interface;
@@ -98,6 +100,7 @@ pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, Liberty, LoopKind};
 pub use self::footprint::{Access, Footprint};
 pub use self::hook::{CallEffect, Effect, Hook};
+pub use self::identity::Credentials;
 pub use self::launch::dedicate_thread;
 pub use self::probe::{probe, probe_network};
 pub use self::symbol::ABORTING_FUNCTIONS;

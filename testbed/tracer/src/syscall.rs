@@ -25,9 +25,10 @@ mod table;
 mod terminal;
 mod time;
 mod timer;
+mod user;
 
 use std::fmt;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use nix::errno::Errno;
 use nix::sys::ptrace;
@@ -58,13 +59,18 @@ static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The seccomp filter. It stops a thread at every call that the table does not pass.
-pub(crate) static FILTER: LazyLock<BpfProgram> = LazyLock::new(|| rule::filter(&RULES, |_| false));
+/// The seccomp filter. It stops a thread at every call that the table does not pass, and for a
+/// footprint at every call with a path.
+pub(crate) fn filter(records_footprint: bool, has_image: bool) -> &'static BpfProgram {
+    static FILTERS: [OnceLock<BpfProgram>; 4] = [const { OnceLock::new() }; 4];
 
-/// The filter that also stops at every call with a path.
-pub(crate) static FOOTPRINT_FILTER: LazyLock<BpfProgram> = LazyLock::new(|| {
-    rule::filter(&RULES, |number| Sysno::new(number).is_some_and(paths::is_recorded))
-});
+    let must_stop = |number: usize| {
+        (records_footprint && Sysno::new(number).is_some_and(paths::is_recorded))
+            || (has_image && matches!(RULES[number], Rule::EmulateInImage(_)))
+    };
+    let index = 2 * usize::from(records_footprint) + usize::from(has_image);
+    FILTERS[index].get_or_init(|| rule::filter(&RULES, must_stop))
+}
 
 /// The further filters for the programs of a hermetic machine.
 pub(crate) static HERMETIC_FILTERS: LazyLock<[BpfProgram; 2]> = LazyLock::new(hermetic::filters);
@@ -98,7 +104,7 @@ pub(crate) fn handle(
     paths::record(&mut call, id);
     call.cluster.has_used_kernel |= may_use_kernel(&call);
     let mut handled = match rule {
-        Rule::Emulate(emulation) => emulation.run(&mut call),
+        Rule::Emulate(emulation) | Rule::EmulateInImage(emulation) => emulation.run(&mut call),
         Rule::Pass => Ok(Outcome::Pass),
         Rule::Fail(errno) => Err((*errno).into()),
     };
@@ -151,15 +157,16 @@ fn follow_denial(call: &mut Call, rule: &Rule, handled: &Handled) {
     let Call { tracee, cluster, attempt, .. } = call;
     let Some(id) = Sysno::new(attempt.registers.orig_rax as usize) else { return };
 
-    match (rule, handled) {
-        (Rule::Fail(_), _) => {
+    let is_denied = matches!(rule, Rule::Fail(_)) || (id == Sysno::chroot && handled.is_err());
+    match handled {
+        _ if is_denied => {
             if let Some(denial) = Denial::new(id, cluster.now) {
                 tracee.denial = Some(denial);
                 tracee.denied.insert(id.name().to_owned());
             }
         }
         // Other threads may begin to wait for requests while one fails.
-        (_, Ok(Outcome::Block(_)) | Err(Failure::Errno(Errno::EAGAIN))) => {}
+        Ok(Outcome::Block(_)) | Err(Failure::Errno(Errno::EAGAIN)) => {}
         _ => {
             let overcome = tracee
                 .denial

@@ -79,6 +79,7 @@ pub(crate) struct Tracee {
     pub(crate) stdio: Stdio,
     pub(crate) may_keep_data: bool,
     pub(crate) is_test: bool,
+    is_container: bool,
     /// The real processor time for which its threads have computed since one was first preempted.
     pub(crate) preempted_for: Option<Duration>,
     /// Whether `SIGSTOP` or `SIGCONT` may be pending for one of its processes.
@@ -168,7 +169,7 @@ impl Tracee {
     ) -> Result<Self, Error> {
         let inner_id = Status::of(child.pid).inner_id();
         cluster.machines[machine].last_pid = inner_id;
-        cluster.machines[machine].note_start(inner_id);
+        cluster.machines[machine].note_start(inner_id, Some(command.credentials.clone()));
 
         let mut tracee = Self {
             name: command.name.clone(),
@@ -181,6 +182,7 @@ impl Tracee {
             stdio: Stdio::new(child, command)?,
             may_keep_data: command.may_keep_data,
             is_test: command.is_test,
+            is_container: command.is_container,
             preempted_for: None,
             may_stop_or_continue: false,
             has_terminal: false,
@@ -412,7 +414,9 @@ impl Tracee {
         if status.is_main_thread() {
             let original = self.processes.get_mut(&process).expect("the process lives");
             original.may_have_children = true;
-            cluster.machines[self.machine].note_start(status.inner_id());
+            let machine = &mut cluster.machines[self.machine];
+            let user = machine.credentials.get(&original.inner_id).cloned();
+            machine.note_start(status.inner_id(), user);
 
             let mut timers = original.timers.clone();
             timers.retain(|id, _| matches!(id, TimerId::CpuLimit(_)));
@@ -477,6 +481,9 @@ impl Tracee {
         process.timers.retain(|id, _| !matches!(id, TimerId::Posix(_)));
         self.aio.forget(process.pid);
         process.runtime = Runtime::Unknown;
+        if let Some(user) = cluster.machines[self.machine].credentials.get_mut(&process.inner_id) {
+            user.on_exec();
+        }
 
         let mut random = [0; 16];
         self.random.fill_bytes(&mut random);
@@ -539,6 +546,21 @@ impl Tracee {
             }
         }
         has_woken
+    }
+
+    /// Sends a signal that asks it to stop.
+    pub(crate) fn terminate(&mut self, signal: i32) {
+        for (&number, process) in &self.processes {
+            if number == MAIN || !self.is_container {
+                sys::kill(process.pid, signal);
+            }
+        }
+        self.alert_all();
+    }
+
+    /// Whether it is a container whose first process has ended. The others must then end, too.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_container && self.status.is_some()
     }
 
     /// Kills all processes. They end one after the other, and so do their connections.

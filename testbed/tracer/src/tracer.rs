@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use nix::libc;
+use root::{Owners, Root};
 use world::{Flow, Network};
 
 use crate::capture::Capture;
@@ -106,7 +106,12 @@ impl Job {
         self.has_events = false;
 
         let scheduler = Scheduler { tracee: &mut self.tracee, cluster, stops: &mut self.stops };
-        match scheduler.run()? {
+        let state = scheduler.run()?;
+        if self.tracee.is_over() {
+            self.tracee.kill(cluster);
+        }
+
+        match state {
             RunState::Idle(deadline) => self.deadline = deadline,
             RunState::Halted => self.has_events = true,
             RunState::Busy => return self.back_off(input_before, cluster),
@@ -136,10 +141,12 @@ impl Job {
 
 impl Tracer {
     pub(crate) fn start_unprobed(mut config: Config) -> Result<Self, Error> {
-        let stops =
-            if config.records_footprint { &syscall::FOOTPRINT_FILTER } else { &syscall::FILTER };
         let restrictions = if config.is_hermetic { &syscall::HERMETIC_FILTERS[..] } else { &[] };
-        let launcher = Launcher::new(&config, Filters { stops, restrictions });
+        let filters = [false, true].map(|has_image| Filters {
+            stops: syscall::filter(config.records_footprint, has_image),
+            restrictions,
+        });
+        let launcher = Launcher::new(&config, filters);
         for machine in &mut config.machines {
             machine.time.step_wall(config.date.as_nanos() as i64);
         }
@@ -194,6 +201,7 @@ impl Tracer {
     /// If its `exec` fails, or the real machine has no room for it.
     pub fn spawn(&mut self, machine: usize, command: &Command) -> Result<TraceeId, Error> {
         let pid = self.next_pid(machine);
+        self.cluster.files.running = machine;
         let child = self.launcher.boot(&mut self.cluster.machines[machine])?.spawn(command, pid)?;
         let seed = command.seed ^ self.salt;
         let tracee = Tracee::new(child, command, seed, machine, &mut self.cluster)?;
@@ -259,6 +267,7 @@ impl Tracer {
                 self.active.push(tracee);
             }
             let machine = job.tracee.machine;
+            self.cluster.files.running = machine;
             let calls_before = self.cluster.log.calls;
             self.cluster.set_author(Some(tracee.author()));
             job.run(&mut self.cluster).map_err(|error| TraceeError { tracee, machine, error })?;
@@ -453,13 +462,11 @@ impl Tracer {
             && job.tracee.threads.values().all(is_stuck)
     }
 
-    /// Sends `SIGTERM` to the processes of a program. They receive it in the next run.
-    pub fn terminate(&mut self, tracee: TraceeId) {
+    /// Sends a signal to stop, such as `SIGTERM`, to the processes of a program. They receive it in
+    /// the next run.
+    pub fn terminate(&mut self, tracee: TraceeId, signal: i32) {
         let job = self.job(tracee);
-        for process in job.tracee.processes.values() {
-            sys::kill(process.pid, libc::SIGTERM);
-        }
-        job.tracee.alert_all();
+        job.tracee.terminate(signal);
         job.has_events = true;
     }
 
@@ -496,6 +503,21 @@ impl Tracer {
         if let Some(device) = machine.init.as_mut().and_then(|init| init.temporary_device.take()) {
             self.cluster.files.forget_device(device);
         }
+    }
+
+    /// Powers a machine off, and gives it another root with a new private layer.
+    pub fn replace_root(&mut self, machine: usize, root: Root) {
+        self.power_off(machine);
+        self.cluster.files.set_root(machine, &root);
+
+        let machine = &mut self.cluster.machines[machine];
+        machine.former_inits.extend(machine.init.take());
+        machine.root = root;
+    }
+
+    /// The owners that the programs of images have given to files in the directory of the run.
+    pub fn owners(&self) -> &Owners {
+        &self.cluster.files.owners
     }
 
     /// The path at which the caller finds the root of a machine, once that has booted.
@@ -591,8 +613,8 @@ impl Tracer {
     /// Without [`Config::records_footprint`].
     pub fn footprint(&self) -> Footprint {
         let all = self.cluster.footprint.as_ref().expect("the footprint is recorded");
-        let inits: Vec<_> =
-            self.cluster.machines.iter().flat_map(|machine| &machine.init).collect();
+        let of_host = self.cluster.machines.iter().filter(|machine| !machine.has_image());
+        let inits: Vec<_> = of_host.flat_map(|machine| &machine.init).collect();
         all.footprint(&self.cluster.files, &inits)
     }
 

@@ -87,6 +87,17 @@ const TOOLS: &[Tool] = &[
                 gcc make pkg-config libraft-dev libuv1-dev libjansson-dev libsqlite3-dev \
                 liblmdb-dev libgdbm-dev golang-go golang-github-coreos-bbolt-dev",
     },
+    Tool {
+        // What builds them, fetches them, and runs them.
+        name: "images",
+        probe: "docker info && { docker compose version || docker-compose version; } && \
+                dpkg -s mmdebstrap musl-tools skopeo docker-registry && \
+                test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true",
+    },
+    Tool {
+        name: "images and micromamba",
+        probe: "docker info && dpkg -s mmdebstrap && command -v micromamba && unshare -Urmpf true",
+    },
     Tool { name: "jsonschema", probe: "python3 -c 'import jsonschema'" },
     Tool {
         // With the right to mount ext4 on them, and virtual time to compare it with.

@@ -9,17 +9,21 @@ use testbed::error::Error;
 use testbed::installed::search_path;
 use testbed::spec::system::NodeCommand;
 use testbed::units::HumanDuration;
+use testbed::workload::Judged;
 use testbed::workload::templates::Templates;
 
 pub(super) use self::build::build;
 
-/// The command, and its flag.
+/// The command, and its flags.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct CommandFlags {
     /// Count the command after -- as hanging after this time [default: 10m; in `random` on a
     /// system, 6m more than twice its time without faults]
     #[arg(long, value_name = "LENGTH")]
     pub(super) timeout: Option<HumanDuration>,
+    /// When the command after -- must pass, if the system has faults [default: after-recovery]
+    #[arg(long, value_name = "WHEN")]
+    pub(super) judge: Option<Judged>,
     /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
     /// to that program
     #[arg(last = true, value_name = "COMMAND")]

@@ -61,12 +61,12 @@ pub(super) enum Command {
                             2 usage error or unreadable input, 3 one could not be checked."
     )]
     Doctor(doctor::Flags),
-    /// Write a first system file, or convert a Compose file
+    /// Write a first system file
     ///
-    /// Images of the shipped systems become services, and your own programs become kinds of node.
-    /// Lines with `# FILL IN:` say what is left to do. No file is overwritten.
+    /// It runs as it is, and needs only Python. No file is overwritten. A Compose file needs no
+    /// system file: name it with --system.
     ///
-    /// Example: splitbrain init compose.yaml
+    /// Example: splitbrain init -o app.toml
     Init(init::Flags),
     /// Print the JSON schema of a kind of file, for editors
     ///

@@ -28,8 +28,8 @@ const LEVELS_ABOVE_A_RUN: usize = 3;
 /// The systems, where they run, and changes to them and their scenarios.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selection {
-    /// Test this built-in system or system file; NAME:VARIANT selects a variant, and `run` takes
-    /// several
+    /// Test this built-in system, system file or Compose file; NAME:VARIANT selects a variant, and
+    /// `run` takes several
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     pub(super) system: Vec<String>,
     /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
@@ -149,6 +149,10 @@ impl<'a> SystemArgument<'a> {
             _ => (argument, None),
         };
         let Some(simulator) = host else {
+            #[cfg(not(madsim))]
+            if crate::compose::is_file(name) {
+                return Ok(Self { system: crate::compose::system(name)?, variant });
+            }
             return Ok(Self { system: System::find(name)?, variant });
         };
 
@@ -179,7 +183,7 @@ impl Selection {
             upgrade: Vec::new(),
             workload,
             rate_factor: None,
-            command: CommandFlags { timeout: None, arguments },
+            command: CommandFlags { arguments, ..CommandFlags::default() },
             program,
         }
     }
@@ -257,6 +261,9 @@ impl Selection {
     fn command(&self) -> Result<Option<CommandLine>, Error> {
         let refuse = |why: &str| Err(Error::Usage(why.to_owned()));
         let timeout = self.command.timeout.map(|timeout| timeout.0);
+        if self.command.judge.is_some() && !self.has_command() {
+            return refuse("--judge is about a command; name one after --, without --bin");
+        }
         match timeout {
             None if !self.has_command() => return Ok(None),
             Some(_) if !self.has_command() => {
@@ -281,6 +288,7 @@ impl Selection {
             built: super::command::build(&self.command.arguments, &self.program.env)?,
             environment: self.program.env.clone(),
             timeout,
+            judge: self.command.judge,
         }))
     }
 

@@ -146,7 +146,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let (finding, original) = if let Some(saved) = earlier {
         (saved.manifest.finding.clone(), Arc::new(saved.scenario(&selected.sut, ORIGINAL)?))
     } else {
-        let commit = tested_commit(host, &scenario);
+        let commit = tested_commit(host, backend, &scenario);
         let finding = Finding::new(&scenario, seed, &commit, &shrunk.symptom, &shrunk.report);
         (finding, scenario)
     };

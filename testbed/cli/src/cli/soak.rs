@@ -189,7 +189,7 @@ fn config(
         }
     }
 
-    let tested = || tested_commit(host, scenarios.next().expect("a soak has a scenario"));
+    let tested = || tested_commit(host, backend, scenarios.next().expect("a soak has a scenario"));
     let commit = flags.commit.clone().unwrap_or_else(tested);
     Ok(Config {
         scenarios: chosen.scenarios,
@@ -247,7 +247,7 @@ fn line_about_page(name: &str, report: &Report, out: &Path) -> String {
 }
 
 /// The default of `--commit`: a hash that tells the versions of a user's programs and files apart.
-pub(super) fn tested_commit(host: Host, scenario: &Scenario) -> String {
+pub(super) fn tested_commit(host: Host, backend: &dyn Backend, scenario: &Scenario) -> String {
     if host.is_some() {
         return commit();
     }
@@ -260,7 +260,8 @@ pub(super) fn tested_commit(host: Host, scenario: &Scenario) -> String {
     // A whole hash of a secret would confirm a guess of it.
     let settings = set.iter().chain(&upgrade).map(|(name, value)| format!("{name}={value}"));
     let words = Vec::from_iter(arguments.into_iter().chain(settings).map(|word| masked(&word)));
-    hash((files, &scenario.system().text, words, set.len(), environment))
+    let images = backend.images(scenario).unwrap_or_default();
+    hash((files, images, &scenario.system().text, words, set.len(), environment))
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.
@@ -335,7 +336,7 @@ mod tests {
         for name in ["a.sh", "b.conf", "c.sh"] {
             let [old, new] = ["old", "new"].map(|content| {
                 fs::write(dir.path().join(name), content).unwrap();
-                tested_commit(None, &scenario)
+                tested_commit(None, &hosts::traced::Virtual::default(), &scenario)
             });
             assert_ne!(old, new, "{name}");
         }

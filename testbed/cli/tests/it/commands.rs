@@ -134,9 +134,10 @@ fn command_that_meets_no_fault_is_inconclusive() {
 #[ignore = "long, needs applications"]
 fn faults_meet_a_short_test() {
     let site = store();
-    let flags = "-s store.toml --set durable=no -- ./test.sh";
+    let flags = "-s store.toml --set durable=no --judge throughout -- ./test.sh";
     find_and_fix(&site, flags, &["an element is lost"], "--set durable=yes");
-    site.line("soak -s store.toml --runs 8 --start 1 -- ./test.sh").assert(0, &[]);
+    site.line("soak -s store.toml --runs 8 --start 1 --judge throughout -- ./test.sh")
+        .assert(0, &[]);
 }
 
 #[test]

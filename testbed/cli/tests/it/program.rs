@@ -19,6 +19,8 @@ pub(crate) struct Site {
     dir: tempfile::TempDir,
     /// The gdb of the program. By default there is none, since stacks take time.
     pub(crate) gdb: &'static str,
+    /// The group of its user, if the tests run as root.
+    pub(crate) group: u32,
 }
 
 /// Exit code, and stdout followed by stderr.
@@ -34,7 +36,7 @@ pub(crate) struct Ended {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        let site = Self { dir: tempfile::tempdir().unwrap(), gdb: "" };
+        let site = Self { dir: tempfile::tempdir().unwrap(), gdb: "", group: NOBODY };
         fs::set_permissions(site.dir.path(), Permissions::from_mode(0o777)).unwrap();
         fs::create_dir(site.path("bin")).unwrap();
         site.install("splitbrain");
@@ -92,7 +94,7 @@ impl Site {
     fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
         let mut command = self.privileged_command(program, arguments);
         if nix::unistd::geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
+            command.uid(NOBODY).gid(self.group);
         }
         command
     }

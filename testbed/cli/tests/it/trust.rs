@@ -124,24 +124,3 @@ fn programs_get_no_variable_that_nothing_names() {
                bin/splitbrain run --seed 1 -- sh -c '! env | grep TOKEN'";
     site().shell(run).assert(0, &[]);
 }
-
-/// Regression: `init` copied secrets, and its command deleted the real files.
-#[test]
-#[ignore = "needs virtual time"]
-fn converted_container_gets_its_secret_by_name_and_deletes_nothing() {
-    let site = Site::new();
-    site.write("Dockerfile", "FROM python:3\nWORKDIR /app\nCOPY . /app");
-    site.write(
-        "compose.yaml",
-        r#"services:
-          web:
-            build: .
-            command: sh -c 'rm -r /app/uploads && test $${#API_TOKEN} = 19 && exec sleep 600'
-            healthcheck: { test: [CMD, "true"] }
-            environment: [API_TOKEN]"#,
-    );
-
-    let script = "mkdir uploads && splitbrain init compose.yaml && ! grep 4711 system.toml && \
-                  splitbrain run no-faults -s system.toml --seed 1 -- sleep 1 && ls uploads";
-    with_secret(&site, script).assert(0, &[]);
-}

@@ -517,6 +517,7 @@ pub fn command(name: &str, scenario: &Scenario, seed: u64) -> String {
         None => {}
         Some(WorkloadKind::Command(command)) => {
             words.extend(command.timeout.map(|time| format!("--timeout {}", HumanDuration(time))));
+            words.extend(command.judge.map(|judge| format!("--judge {judge}")));
         }
         Some(workload) => {
             // With a relative path, the command also works in another clone, such as that of CI.

@@ -4,8 +4,10 @@
 //! removes it. The crate `hosts` has the backends of real programs.
 //! The simulator of our store is a backend in the crate `sim`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::error::Error;
 use crate::plan::Plan;
 use crate::run::result::RunResult;
 use crate::run::result::stacks::StackRequest;
@@ -32,6 +34,14 @@ pub trait Backend: Send + Sync {
     /// Reason why the backend cannot run the scenario's cluster, or `None` if it can.
     fn unsupported_cluster(&self, _scenario: &Scenario) -> Option<String> {
         None
+    }
+
+    /// Fetches the images of a scenario. Returns their digests, by their names.
+    ///
+    /// # Errors
+    /// If one cannot be had, or cannot run here.
+    fn images(&self, _scenario: &Scenario) -> Result<BTreeMap<String, String>, Error> {
+        Ok(BTreeMap::new())
     }
 
     /// Bytes of memory that a run needs besides its history.

@@ -5,9 +5,11 @@
 //! command    ├───────────────── timeout ┤ faults end ├───────── timeout ┤ a hang
 //! ```
 //!
-//! Each command is an operation of the history: `ok` if it exits with 0, and otherwise `fail`.
+//! Each command is an operation of the history: `ok` if it exits with 0, and otherwise `fail`. That
+//! is how tests are judged that were written for faults. `commands/recovery.rs` has all others.
 
 mod output;
+mod recovery;
 mod timeline;
 
 use std::collections::BTreeMap;
@@ -26,15 +28,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use self::output::{FailedTest, Output};
-use super::effect;
 use super::result::{Failure, Symptom};
+use super::{RunAside, effect};
 use crate::cluster::record::{ClientId, RunRecorder};
 use crate::cluster::{Cluster, RunningCommand, TestCase, TestStatus};
 use crate::nemesis::{FaultResult, Nemesis};
+use crate::plan::{Goal, Plan};
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::templates::short_name;
-use crate::workload::{Check, CommandLine, Completion, Function, Invocation, shell_line};
+use crate::workload::{Check, CommandLine, Completion, Function, Invocation, Judged, shell_line};
 
 /// The default of `timeout`, as in `go test`.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -58,7 +61,9 @@ pub(super) struct Commands<'a> {
     faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
     failures: Mutex<Vec<Failure>>,
     tests: Mutex<Vec<TestCase>>,
-    /// The session of each command that was killed. It goes on as a new process of the history.
+    notes: Mutex<Vec<String>>,
+    /// The session of each command whose outcome is `info`. It goes on as a new process of the
+    /// history.
     kills: Mutex<Vec<u64>>,
 }
 
@@ -67,6 +72,21 @@ enum End {
     Exited(ExitStatus),
     Hangs,
     Stopped,
+}
+
+impl End {
+    fn status(&self) -> Option<ExitStatus> {
+        if let Self::Exited(status) = self { Some(*status) } else { None }
+    }
+}
+
+/// A command that has ended, but whose operation is still open.
+struct Attempt<'w> {
+    words: &'w [String],
+    command: Box<dyn RunningCommand>,
+    end: End,
+    client: ClientId,
+    invocation: Invocation,
 }
 
 impl<'a> Commands<'a> {
@@ -88,15 +108,30 @@ impl<'a> Commands<'a> {
             faults: join_all(results).boxed().shared(),
             failures: Mutex::default(),
             tests: Mutex::default(),
+            notes: Mutex::default(),
             kills: Mutex::default(),
         }
     }
 
     /// Performs the workload.
-    pub(super) async fn drive(&self, command: &CommandLine, seed: u64) {
+    pub(super) async fn drive(&self, command: &CommandLine, plan: &Plan, aside: Option<RunAside>) {
         sleep(LEAD_IN).await;
+        let judged = self.scenario.judged().filter(|_| !self.scenario.faults.is_empty());
+        self.notes.lock().extend(judged.map(|judged| judged.sentence().to_owned()));
+
         match &command.templates {
-            Some(templates) => timeline::drive(self, templates.timeline(seed)).await,
+            Some(templates) => timeline::drive(self, templates.timeline(plan.seed)).await,
+            None if plan.goal == Goal::Leftovers => {
+                self.interrupt(&command.words).await;
+                self.run(0, &command.words).await;
+            }
+            None if plan.goal == Goal::LeftoversOnDisk => {
+                self.interrupt(&command.words).await;
+                self.run_after_restarts(&command.words).await;
+            }
+            None if judged == Some(Judged::AfterRecovery) => {
+                self.run_ordinary(&command.words, aside).await
+            }
             None => _ = self.run(0, &command.words).await,
         }
     }
@@ -120,12 +155,22 @@ impl<'a> Commands<'a> {
         words: &[String],
         stop: impl Future<Output = ()>,
     ) -> bool {
+        self.attempt(session, words, stop).await.is_some_and(|attempt| self.judge(attempt))
+    }
+
+    /// Runs a command until it ends, or `stop` completes. `None` if it cannot be started.
+    async fn attempt<'w>(
+        &self,
+        session: u64,
+        words: &'w [String],
+        stop: impl Future<Output = ()>,
+    ) -> Option<Attempt<'w>> {
         let mut command = match self.cluster.start_command(session, words) {
             Ok(command) => command,
             Err(error) => {
                 let what = format!("cannot start {}: {error}", shown(words));
                 self.failures.lock().push(Failure::BadWorkload { what });
-                return false;
+                return None;
             }
         };
 
@@ -139,27 +184,38 @@ impl<'a> Commands<'a> {
             Either::Left((end, _)) => end,
             Either::Right(_) => End::Stopped,
         };
-        let completion = match end {
+        Some(Attempt { words, command, end, client, invocation })
+    }
+
+    /// Records an attempt with its failures. Returns whether it has passed.
+    fn judge(&self, attempt: Attempt<'_>) -> bool {
+        let Attempt { words, command, .. } = &attempt;
+        let completion = match attempt.end {
             End::Exited(status) if status.success() => {
-                self.examine_pass(words, &*command);
+                self.examine_pass(words, &**command);
                 Completion::ok(Value::Null)
             }
             End::Exited(status) => {
-                self.report(words, &*command, Some(status));
+                self.report(words, &**command, Some(status));
                 Completion::fail(ending(status))
             }
             End::Hangs => {
-                self.report(words, &*command, None);
+                self.report(words, &**command, None);
                 Completion::fail("it hangs")
             }
-            End::Stopped => {
-                command.kill();
-                self.kills.lock().push(session);
-                Completion::info("it was stopped")
-            }
+            End::Stopped => Completion::info("it was stopped"),
         };
-        self.record.complete(client, &invocation, &completion);
+        self.complete(attempt, &completion);
         completion.error.is_none()
+    }
+
+    /// Closes the operation of an attempt. A command that has failed stays, for its stacks.
+    fn complete(&self, attempt: Attempt<'_>, completion: &Completion) {
+        if completion.kind == EventKind::Info {
+            attempt.command.kill();
+            self.kills.lock().push(attempt.client.session);
+        }
+        self.record.complete(attempt.client, &attempt.invocation, completion);
     }
 
     async fn wait(&self, command: &mut dyn RunningCommand) -> End {
@@ -226,6 +282,11 @@ impl<'a> Commands<'a> {
     /// The tests that the commands have reported.
     pub(super) fn take_tests(&self) -> Vec<TestCase> {
         std::mem::take(&mut self.tests.lock())
+    }
+
+    /// What the output should say about how they were judged.
+    pub(super) fn take_notes(&self) -> Vec<String> {
+        std::mem::take(&mut self.notes.lock())
     }
 
     /// Records why a command has not passed. One without a status hangs.

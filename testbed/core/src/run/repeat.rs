@@ -35,6 +35,8 @@ pub(crate) struct Fingerprint {
     command: Vec<String>,
     environment: BTreeMap<String, String>,
     files: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    images: BTreeMap<String, String>,
     #[serde(default)]
     platform: BTreeMap<String, String>,
 }
@@ -84,7 +86,8 @@ impl Fingerprint {
 
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let command = inputs.command.iter().map(|word| redaction.text(word)).collect();
-        Self { version, command, environment, files, platform: inputs.platform.clone() }
+        let (images, platform) = (inputs.images.clone(), inputs.platform.clone());
+        Self { version, command, environment, files, images, platform }
     }
 
     /// How the platform of a later run differs, each fact with the words that only one run has.
@@ -125,6 +128,9 @@ impl Fingerprint {
         if self.command != later.command {
             changes.push("the command".to_owned());
         }
+
+        let others = later.images.iter().filter(|(name, now)| self.images.get(*name) != Some(now));
+        changes.extend(others.map(|(name, _)| format!("the image {name}")));
 
         // The later run may not have opened all of these files, so they are hashed again.
         let home = std::env::var("HOME").unwrap_or_default();

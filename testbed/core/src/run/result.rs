@@ -119,6 +119,8 @@ pub struct Inputs {
     pub environment: BTreeMap<String, String>,
     /// The paths that they have tried to read or to run.
     pub files: BTreeSet<PathBuf>,
+    /// The digests of the images, by their names.
+    pub images: BTreeMap<String, String>,
     /// What no run can choose, such as the features of the processor, by its name in a message.
     pub platform: BTreeMap<String, String>,
 }

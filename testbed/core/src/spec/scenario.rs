@@ -75,11 +75,11 @@ pub use self::validate::{default_availability_timeout, is_harmless_setting};
 use crate::date::Date;
 use crate::name::Name;
 use crate::spec::known_failure::KnownFailure;
-use crate::spec::system::{DiskModel, System, UNNAMED, Variant};
-use crate::workload::CommandLine;
+use crate::spec::system::{DiskModel, Source, System, UNNAMED, Variant};
 use crate::workload::limits::Limits;
 use crate::workload::settings::{ClientCapabilities, WorkloadSettings};
 use crate::workload::templates::Templates;
+use crate::workload::{CommandLine, Judged};
 
 /// A valid scenario file: what it settles, and what it leaves to each seed.
 #[derive(Clone, Debug, PartialEq)]
@@ -202,6 +202,13 @@ impl Scenario {
     #[must_use]
     pub fn templates(&self) -> Option<&Templates> {
         self.command()?.templates.as_ref()
+    }
+
+    /// When that command must pass. Templates and a command without a system have no such choice.
+    #[must_use]
+    pub fn judged(&self) -> Option<Judged> {
+        let has_choice = self.templates().is_none() && self.system().source != Source::Absent;
+        self.workload.judge.filter(|_| has_choice)
     }
 
     /// The model that the disks have.

@@ -7,10 +7,10 @@
 
 mod absent;
 mod client;
+mod container;
 mod file;
 pub mod http;
 mod include;
-mod marks;
 mod node_command;
 mod parameter;
 mod part;
@@ -32,8 +32,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
+pub use self::container::{ContainerSection, Mount, MountSource, PublishedPort, Restart};
 pub use self::file::*;
-pub use self::marks::Marks;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub(crate) use self::parameter::flattened;
 pub use self::parameter::{Parameter, text};
@@ -42,7 +42,7 @@ pub(crate) use self::part::{NESTING, SERVICE_HOSTS_MAX, nested_name, split_membe
 pub use self::probe::{Probe, Request, Role};
 pub use self::scratch::{InvalidScratch, Scratch};
 pub use self::template::Template;
-pub(crate) use self::validate::FaultNames;
+pub(crate) use self::validate::{FaultNames, is_reserved};
 pub use self::workloads::{PromiseLists, Workloads};
 use crate::name::Name;
 pub use crate::ordered_table::OrderedTable;
@@ -160,6 +160,8 @@ pub struct Description {
     pub tolerates: Option<Vec<Spanned<String>>>,
     /// Number of nodes of the cluster, or of each shard, that may be lost. Default: a minority.
     pub can_lose: Option<Spanned<u16>>,
+    /// When a host whose process has exited by itself is started again. Default: no.
+    pub restart: Option<Restart>,
     /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
     pub settle: HumanDuration,
@@ -254,14 +256,6 @@ pub enum SystemError {
     /// A line of the file is invalid.
     #[error(transparent)]
     Line(#[from] LineError),
-    /// The file still has marks of `init`.
-    #[error("{file} is not complete. {marks}")]
-    Incomplete {
-        /// The file.
-        file: String,
-        /// What is left to do.
-        marks: Marks,
-    },
     /// The system has no such variant.
     #[error("{system} has no variant \"{variant}\"; its variants are: {known}")]
     NoVariant {
@@ -312,11 +306,6 @@ impl System {
         for text in texts {
             shifted.push(" ".repeat(all.len()) + text);
             all += text;
-        }
-
-        let marks = Marks::of(&all);
-        if !marks.is_empty() {
-            return Err(SystemError::Incomplete { file: source.to_owned(), marks });
         }
 
         let variants = variants::read(&shifted, faults)

@@ -13,6 +13,7 @@ use checker::{Operation, Verdict};
 
 use self::templates::Templates;
 use super::check::{Check, Checker};
+use super::judged::Judged;
 
 /// The name of the workload in saved scenarios.
 pub(super) const NAME: &str = "command";
@@ -31,6 +32,8 @@ pub struct CommandLine {
     pub environment: Vec<(String, String)>,
     /// `--timeout`, which overrides that of the scenario.
     pub timeout: Option<Duration>,
+    /// `--judge`, likewise.
+    pub judge: Option<Judged>,
 }
 
 impl CommandLine {

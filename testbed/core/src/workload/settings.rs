@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::WorkloadKind;
+use super::judged::Judged;
 use super::load::Load;
 use super::operation::Function;
 use super::script::Step;
@@ -71,6 +72,8 @@ pub struct WorkloadSettings {
     pub deadline: Duration,
     /// Time after which a command counts as hanging, unless that is left to the default.
     pub timeout: Option<Duration>,
+    /// When a command must pass. Other workloads have no such setting.
+    pub judge: Option<Judged>,
     /// `min_ok`, unless the scenario leaves it to follow the rate.
     pub stated_min_ok: Option<u64>,
     /// Time that the nodes of an eventually consistent workload get before the final reads.

@@ -1,20 +1,24 @@
 //! The built-in HTTP client, which follows the mapping of the system file (`docs/http.md`).
 //!
 //! It uses the sockets of the runner, so in virtual time it costs neither a process nor a system
-//! call. It sends each request at most once, and follows no redirect.
+//! call. It sends each request at most once.
 //!
 //! | file | content |
 //! |---|---|
 //! | `request.rs` | from an operation to a request |
-//! | `connection.rs` | from a request to a reply |
+//! | `connection.rs`, `redirect.rs` | from a request to a reply |
 //! | `reply.rs` | from a reply to a completion |
+//! | `login.rs`, `session.rs` | how a session begins; its cookies and saved values |
 //! | `rehearsal.rs`, `ledger.rs` | how a wrong mapping is told from a wrong server |
 
 mod connection;
 mod ledger;
+mod login;
+mod redirect;
 mod rehearsal;
 mod reply;
 mod request;
+mod session;
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -32,9 +36,11 @@ use tokio::time::{Instant, timeout_at};
 use self::connection::{Connection, NoReply, Reply};
 use self::ledger::Evidence;
 pub(crate) use self::ledger::{Ledger, Mapping};
+use self::login::NoLogin;
+use self::redirect::Sent;
 pub(crate) use self::rehearsal::rehearse;
 use self::reply::Reader;
-use self::request::Placeholders;
+use self::session::Session;
 use super::Alarm;
 use crate::host::Hosts;
 use crate::host::layout::Layout;
@@ -68,6 +74,12 @@ pub(crate) enum Mistake {
          or tell errors apart with `expect`"
     )]
     NoMatch(String),
+    #[error("correct that request, or accept its reply with `statuses` and `expect`")]
+    Step,
+    #[error("it has nothing for `{0}`; correct `save`")]
+    NotSaved(String),
+    #[error("no earlier reply has given {{{0}}}")]
+    Unsaved(String),
     #[error("that is not Base64; correct `reply`")]
     Base64,
     #[error(
@@ -84,7 +96,9 @@ pub(super) struct HttpClient {
     node: Endpoint,
     alarm: Alarm,
     /// The connection of the last request, if that has got its whole reply.
-    idle: Option<Connection>,
+    idle: Option<(SocketAddrV4, Connection)>,
+    memory: Session,
+    is_logged_in: bool,
     /// The last operation with its request and its reply, for messages.
     transcript: String,
     /// The status of that reply.
@@ -93,7 +107,17 @@ pub(super) struct HttpClient {
 
 impl HttpClient {
     pub(super) fn new(hosts: Arc<dyn Hosts>, session: u64, node: Endpoint, alarm: Alarm) -> Self {
-        Self { hosts, session, node, alarm, idle: None, transcript: String::new(), status: None }
+        Self {
+            hosts,
+            session,
+            node,
+            alarm,
+            idle: None,
+            memory: Session::default(),
+            is_logged_in: false,
+            transcript: String::new(),
+            status: None,
+        }
     }
 
     async fn perform(&mut self, invocation: &Invocation) -> Result<Completion, Mistake> {
@@ -114,34 +138,52 @@ impl HttpClient {
             _ => invocation.function.request_type(),
         };
         let route = routes.get(operation).expect(CHECKED);
-        self.transcript = format!("{workload}.{operation}");
         self.status = None;
 
-        let (host, address) = address(&layout, self.node)?;
-        let uuid = self.alarm.http.next_uuid(layout.seed());
-        let placeholders = Placeholders { fields, creates, uuid, layout: &layout, node: self.node };
-        let request = placeholders.request(route, &host)?;
-        let request_line = format!("{} {}", request.method(), request.uri());
+        match self.log_in().await {
+            Ok(()) => {}
+            Err(NoLogin::Wrong(mistake)) if !self.alarm.http.blames_fault() => return Err(mistake),
+            Err(_) => return Ok(Completion::fail(&self.transcript)),
+        }
 
-        let reply = match self.exchange(address, request).await {
+        self.transcript = format!("{workload}.{operation}");
+        let Sent { reply, was_taken } = match self.send(route, fields, creates, false).await {
+            // Another operation of the session has to come first.
+            Err(unsaved @ Mistake::Unsaved(_)) => return Ok(Completion::fail(unsaved)),
+            sent => sent?,
+        };
+        let reply = match reply {
             Ok(reply) => reply,
-            Err(error @ NoReply::Unsent(_)) => return Ok(Completion::fail(error)),
+            Err(error @ NoReply::Unsent(_)) if !was_taken => return Ok(Completion::fail(error)),
             Err(error) => {
                 // Small servers close the connection when a handler throws an exception.
                 if matches!(error, NoReply::Broken(_)) {
-                    self.transcript =
-                        format!("{workload}.{operation}: {request_line} gets {error}");
                     self.alarm.http.note_reply(message, Evidence::Error, &self.transcript);
                 }
                 return Ok(protocol::without_reply(invocation, error.to_string()));
             }
         };
-        self.transcript = format!("{workload}.{operation}: {request_line} gets {reply}");
-        self.status = Some(reply.status);
+
+        let unknown = || protocol::without_reply(invocation, reply.to_string());
+        if self.asks_for_login(route, &reply) {
+            self.is_logged_in = false;
+            self.alarm.http.note_reply(message, Evidence::Error, &self.transcript);
+            return Ok(unknown());
+        }
 
         let reading = Reader { client, route, message, invocation, reply: &reply }.read();
-        if reading.is_err() && self.alarm.http.blames_server(message, reply.status) {
-            return Ok(protocol::without_reply(invocation, reply.to_string()));
+        let reading = reading.and_then(|reading| {
+            if reading.completion.kind == EventKind::Ok && !reading.is_blank {
+                self.memory.save(route, &reply)?;
+            }
+            Ok(reading)
+        });
+        let is_about_page =
+            was_taken && reading.iter().any(|read| read.completion.kind == EventKind::Fail);
+        if is_about_page
+            || (reading.is_err() && self.alarm.http.blames_server(message, reply.status))
+        {
+            return Ok(unknown());
         }
 
         let reading = reading?;
@@ -164,7 +206,8 @@ impl HttpClient {
         let limit = self.hosts.layout().scenario().workload.deadline;
         let deadline = Instant::now() + limit;
 
-        let mut connection = if let Some(open) = self.idle.take().and_then(Connection::if_open) {
+        let idle = self.idle.take().filter(|(peer, _)| *peer == address);
+        let mut connection = if let Some(open) = idle.and_then(|(_, idle)| idle.if_open()) {
             open
         } else {
             let opening = Connection::open(self.hosts.connect_client(self.session, address));
@@ -176,7 +219,7 @@ impl HttpClient {
         // An error or a timeout drops the connection, so a late reply answers no other request.
         let reply = timeout_at(deadline, connection.send(request)).await;
         let reply = reply.map_err(|_| NoReply::Late(HumanDuration(limit)))??;
-        self.idle = connection.if_open();
+        self.idle = connection.if_open().map(|open| (address, open));
         Ok(reply)
     }
 }
@@ -205,12 +248,19 @@ pub(crate) fn address(layout: &Layout, node: Endpoint) -> Result<(String, Socket
         None => layout.ip(node).to_string(),
     };
     let authority = written.trim_start_matches("http://").trim_end_matches('/');
-    let (name, port) = authority.split_once(':').unwrap_or((authority, "80"));
-
-    match layout.resolve(node, &format!("{name}:{port}")).parse::<SocketAddrV4>() {
-        Ok(address) if layout.hosts().any(|host| layout.ip(host) == *address.ip()) => {
-            Ok((authority.to_owned(), address))
-        }
-        _ => Err(Mistake::Address(written)),
+    match resolve(layout, node, authority) {
+        Some(address) => Ok((authority.to_owned(), address)),
+        None => Err(Mistake::Address(written)),
     }
+}
+
+/// The address of `HOST` or `HOST:PORT` in the file of a node, if that is one of the system.
+fn resolve(layout: &Layout, node: Endpoint, authority: &str) -> Option<SocketAddrV4> {
+    let (name, port) = authority.split_once(':').unwrap_or((authority, "80"));
+    let written = format!("{name}:{port}");
+
+    // Only the clients have the published ports.
+    let is_of_system = |own: &SocketAddrV4| layout.hosts().any(|host| layout.ip(host) == *own.ip());
+    let seen_at = |host| layout.resolve(host, &written).parse().ok().filter(is_of_system);
+    seen_at(node).or_else(|| seen_at(Endpoint::Clients))
 }

@@ -129,7 +129,7 @@ impl ClientProcess {
         };
         let log = self.layout.log(Endpoint::Clients, Some(&format!("{name}-{}", self.node)));
         let log = self.layout.sandbox().append(&log)?;
-        self.hosts.spawn(host, Launch { script, purpose, log })
+        self.hosts.spawn(host, Launch { script: script.into(), purpose, log })
     }
 
     /// Sends a request, and converts its reply. Returns `None` if there is none in time.

@@ -61,7 +61,7 @@ pub(super) fn start(
     };
     let log = layout.log(Endpoint::Clients, Some(&format!("command-{session}")));
     let launch = Launch {
-        script: format!("exec {}", shell_line(&words)),
+        script: format!("exec {}", shell_line(&words)).into(),
         purpose: Purpose::Command { session, environment, dir: std::env::current_dir()? },
         log: layout.sandbox().append(&log)?,
     };
@@ -102,9 +102,10 @@ fn environment(layout: &Layout) -> Vec<(String, String)> {
 
 /// Checks that the nodes have opened their ports. The wait for that has begun at `since`.
 pub(super) async fn listens(hosts: &dyn Hosts, since: Instant) -> Result<(), NotYet> {
-    // The probe of the kind that serves has succeeded, and says more.
+    // The probe of the kind that serves has succeeded, and says more. So has the wait for an image.
     let layout = hosts.layout();
-    if layout.section(Endpoint::Node(1)).is_some_and(|kind| kind.ready.is_some()) {
+    let serving = layout.section(Endpoint::Node(1));
+    if serving.is_some_and(|kind| kind.ready.is_some() || kind.image.is_some()) {
         return Ok(());
     }
 

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault, Unsupported, wait_for_stop};
+use testbed::cluster::{
+    Cluster as _, Endpoint, ResolvedFault, STOP_TIMEOUT, Unsupported, wait_for_stop,
+};
 use testbed::spec::scenario::{DiskFault, LinkConditions};
 use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
@@ -102,15 +104,18 @@ impl ServerCluster {
     }
 
     /// Asks a host to stop, and waits for its end.
-    async fn stop(&self, host: Endpoint) -> Result<(), Error> {
+    pub(super) async fn stop(&self, host: Endpoint) -> Result<(), Error> {
         self.state().faulty.insert(host);
+        self.layout.note_stop(host);
         self.signal(host, Signal::SIGTERM).await?;
 
         let is_alive =
             move |hosts: &dyn Hosts| hosts.states().get(&host).is_some_and(|state| state.is_alive);
         // At the end of the fault, another process takes its place.
         let is_stopping = || self.state().faulty.contains(&host);
-        wait_for_stop(|| async { self.call(is_alive).await && is_stopping() }).await;
+        let stated = self.layout.section(host).and_then(|part| part.container().stop_grace_period);
+        let limit = stated.map_or(STOP_TIMEOUT, |period| period.0);
+        wait_for_stop(limit, || async { self.call(is_alive).await && is_stopping() }).await;
         Ok(())
     }
 
@@ -119,6 +124,7 @@ impl ServerCluster {
         self.call(move |hosts| hosts.start(host)).await?;
         self.state().faulty.remove(&host);
         self.state().restarted.insert(host);
+        self.reset_supervision(host);
         Ok(())
     }
 

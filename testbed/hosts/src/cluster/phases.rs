@@ -31,7 +31,7 @@ use crate::error::{Error, NotYet, cannot_start, of_host};
 use crate::host::clock::number_from_one;
 use crate::host::launch::{Launch, Process, Purpose};
 use crate::host::layout::Layout;
-use crate::host::{Hosts, assertions, data};
+use crate::host::{Hardware, Hosts, assertions, data};
 
 /// Shortest delay before the probe `settled` is run again. It does some waiting by itself.
 const SETTLE_AGAIN_AFTER: Duration = Duration::from_secs(2);
@@ -41,6 +41,7 @@ const SETTLE_AGAIN_AFTER: Duration = Duration::from_secs(2);
 pub(crate) async fn wait_until_ready(prober: Prober<'_>, alarm: Alarm) -> Result<(), Error> {
     let scope = prober.layout.scenario().topology().scope();
     prober.wait_for_kinds(scope).await?;
+    prober.wait_for_containers(&scope.parts()).await?;
 
     match &prober.layout.system().probe.ready {
         Some(ready) => {
@@ -129,6 +130,33 @@ pub(crate) trait Phases {
 
 impl Phases for ServerCluster {
     async fn run(self: &Arc<Self>, setup: Setup, stop: impl Future<Output = ()>) -> RunResult {
+        self.supervised(self.run_phases(setup, stop)).await
+    }
+
+    async fn ask_leaders(&self) {
+        self.ask_all(ClaimSource::Replay).await;
+    }
+
+    fn complete(&self, result: &mut RunResult) {
+        result.claims.append(&mut self.state().answers.claims);
+        result.failovers_of_services.append(&mut self.state().roles.failovers);
+        result.artifacts = self.artifacts();
+        if result.has_contact == Some(false) && self.layout().scenario().command().is_none() {
+            // No backend follows what a client sends over a Unix socket.
+            result.has_contact.take_if(|_| data::has_socket(self.layout().sandbox().dir()));
+        }
+        result.notes.extend(self.notes_on_restarts());
+        result.restarted = self.describe_restarted();
+        self.complete_without_logs(result);
+    }
+}
+
+impl ServerCluster {
+    async fn run_phases(
+        self: &Arc<Self>,
+        setup: Setup,
+        stop: impl Future<Output = ()>,
+    ) -> RunResult {
         if let Err(error) = self.with_crashes(self.start(setup)).await {
             let failure = self.failure_to_start(error);
             return RunResult { events: self.drain(), ..RunResult::failed(failure) };
@@ -142,6 +170,7 @@ impl Phases for ServerCluster {
 
         self.find_leaders_of_services().await;
         let mut run = Run::begin_with_clients(plan.clone(), self.clone()).await;
+        run.aside = self.hosts.hardware().map(Hardware::aside);
         self.state().answers.begin();
         let packets_before = self.hosts.packets_of_clients();
         if self.hosts.is_virtual() {
@@ -172,7 +201,11 @@ impl Phases for ServerCluster {
                 run.failures.insert(0, failure);
                 Default::default()
             }
-            None => self.exited().await,
+            None => {
+                let states = self.call(|hosts| hosts.states()).await.into_iter();
+                let for_good = states.filter(|(_, state)| !state.restarts);
+                for_good.filter_map(|(host, state)| Some((host, state.ended?))).collect()
+            }
         };
         self.explain(&mut run.failures);
         RunResult {
@@ -182,24 +215,6 @@ impl Phases for ServerCluster {
         }
     }
 
-    async fn ask_leaders(&self) {
-        self.ask_all(ClaimSource::Replay).await;
-    }
-
-    fn complete(&self, result: &mut RunResult) {
-        result.claims.append(&mut self.state().answers.claims);
-        result.failovers_of_services.append(&mut self.state().roles.failovers);
-        result.artifacts = self.artifacts();
-        if result.has_contact == Some(false) && self.layout().scenario().command().is_none() {
-            // No backend follows what a client sends over a Unix socket.
-            result.has_contact.take_if(|_| data::has_socket(self.layout().sandbox().dir()));
-        }
-        result.restarted = self.describe_restarted();
-        self.complete_without_logs(result);
-    }
-}
-
-impl ServerCluster {
     /// Adds the assertions and the data to a result, and numbers its events.
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
         result.assertions = assertions::collect(self.layout());
@@ -250,9 +265,9 @@ impl ServerCluster {
         // a worker or a service whose program is missing, if nothing has waited for it.
         let serving = layout.scenario().topology().scope().serving();
         for (host, state) in self.hosts.states() {
-            if let Some(how) =
-                state.ended.filter(|_| state.has_detached || !serving.contains(&host))
-            {
+            let was_awaited = serving.contains(&host) && !layout.has_image(host);
+            let is_mistake = !state.restarts && (state.has_detached || !was_awaited);
+            if let Some(how) = state.ended.filter(|_| is_mistake) {
                 let how = how + &super::diagnosis::of_exited(&*self.hosts, host);
                 return Err(Error::Exited { host, how });
             }
@@ -268,7 +283,7 @@ impl ServerCluster {
     ) -> io::Result<Box<dyn Process>> {
         let layout = self.layout();
         let launch = Launch {
-            script: layout.render(command, Endpoint::Clients, &[]),
+            script: layout.render(command, Endpoint::Clients, &[]).into(),
             purpose: Purpose::Helper { stdout: layout.sandbox().append(stdout)? },
             log: layout.sandbox().append(&layout.log(Endpoint::Clients, Some(name)))?,
         };
@@ -362,6 +377,11 @@ impl Ending for ServerCluster {
         }
 
         let wait = record.patience.wait();
+        self.wait_until_stable(&wait).await?;
+        if !scenario.faults.is_empty() {
+            self.wait_until_healthy(&wait).await?;
+        }
+
         let events = loop {
             match self.run_final_probe("settled", system.probe.settled.as_ref()).await {
                 (events, None) => break events,

@@ -1,5 +1,6 @@
 //! Short-lived commands and requests of a system file: probes, roles and actions.
 
+mod containers;
 mod output;
 mod request;
 mod role;
@@ -26,7 +27,7 @@ use super::diagnosis;
 use crate::client::ProbeClients;
 use crate::error::{Error, NotYet};
 use crate::host::Hosts;
-use crate::host::launch::{Launch, Purpose};
+use crate::host::launch::{Launch, Purpose, Script};
 use crate::host::layout::Layout;
 
 /// Pause before a probe is tried again.
@@ -46,12 +47,14 @@ const ENDING_TIMEOUT: Duration = Duration::from_secs(70);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Whether `setup` has still to run when a cluster starts.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Setup {
     Due,
     /// It is left for the nodes, and for the services that depend on others.
     DueForDependents,
     Done,
+    /// The disks are those that [`Prober::start_once`] has left.
+    Started,
 }
 
 /// Runs the commands of one cluster.
@@ -65,13 +68,13 @@ pub(crate) struct Prober<'a> {
 impl Prober<'_> {
     /// Runs a script on the machine `at`, until it ends or the timeout kills it.
     pub(super) async fn run(self, script: String, at: Endpoint, timeout: Duration) -> Output {
-        self.run_as(script, |stdout| Purpose::Helper { stdout }, at, timeout).await
+        self.run_as(script.into(), |stdout| Purpose::Helper { stdout }, at, timeout).await
     }
 
     /// The same for any purpose. `purpose` gets the file for stdout.
     async fn run_as(
         self,
-        script: String,
+        script: Script,
         purpose: fn(File) -> Purpose,
         at: Endpoint,
         timeout: Duration,
@@ -106,7 +109,7 @@ impl Prober<'_> {
             Probe::Command(command) => {
                 let script = self.layout.render(command, host, more);
                 let script = self.layout.in_dir_of(self.layout.scope(host), script);
-                self.run_as(script, |stdout| Purpose::Probe { stdout }, host, timeout).await
+                self.run_as(script.into(), |stdout| Purpose::Probe { stdout }, host, timeout).await
             }
             Probe::Request { request, expect } => {
                 self.request(request, expect.as_ref(), host, timeout).await
@@ -239,7 +242,7 @@ impl Prober<'_> {
     fn give_up_if_due(self, reason: NotYet, deadline: Instant) -> Result<(), Error> {
         // This comes first: the exit of a server is the likely cause of the failed attempt.
         for (host, state) in self.hosts.states() {
-            if let Some(how) = state.ended {
+            if let Some(how) = state.ended.filter(|_| !state.restarts) {
                 let how = how + &diagnosis::of_exited(&**self.hosts, host);
                 return Err(Error::Exited { host, how });
             }
@@ -263,13 +266,43 @@ impl Prober<'_> {
     pub(crate) async fn start_hosts(self, setup: Setup) -> Result<(), Error> {
         self.start_services(setup).await?;
 
-        if setup != Setup::Done {
+        if setup < Setup::Done {
             self.set_up(self.layout.nodes()).await?;
         }
 
+        let scope = self.layout.scenario().topology().scope();
         self.layout.note_given_files(Endpoint::Clients);
-        self.start_nodes(self.layout.scenario().topology().scope()).await?;
-        self.bootstrap(self.layout.scenario().topology().scope()).await
+        self.start_nodes(scope).await?;
+        if setup == Setup::Started && self.nodes_start_once() {
+            return Ok(());
+        }
+        self.bootstrap(scope).await
+    }
+
+    /// Does all that only the first start of a system has to do.
+    pub(super) async fn start_once(self) -> Result<(), Error> {
+        let scope = self.layout.scenario().topology().scope();
+        if self.nodes_start_once() {
+            self.start_hosts(Setup::Due).await?;
+            self.wait_for_kinds(scope).await?;
+            return self.wait_for_containers(&scope.parts()).await;
+        }
+
+        self.start_services(Setup::Due).await?;
+        self.wait_for_containers(&scope.services()).await?;
+        self.set_up(self.layout.nodes()).await
+    }
+
+    /// Whether that includes the nodes. Those without an image have `setup` for such work.
+    fn nodes_start_once(self) -> bool {
+        self.layout.nodes().any(|node| self.layout.has_image(node))
+    }
+
+    /// The hosts of all parts, each after those on which it depends.
+    pub(super) fn start_order(self) -> Vec<Endpoint> {
+        let scope = self.layout.scenario().topology().scope();
+        let parts = service_rounds(scope).into_iter().chain(kind_rounds(scope)).flatten();
+        parts.flat_map(|part| part.hosts).collect()
     }
 
     /// Starts hosts for the first time.
@@ -284,17 +317,21 @@ impl Prober<'_> {
     async fn start_nodes(self, scope: Scope<'_>) -> Result<(), Error> {
         let kinds = scope.kinds();
         if kinds.is_empty() {
+            self.wait_for_containers(&scope.services()).await?;
             return self.start_all(&scope.nodes());
         }
 
-        let needs = |kind: &Part<'_>, other: &Part<'_>| {
-            scope.variant.dependencies(kind.own_name).contains(&other.own_name)
-        };
-        for kind in rounds(kinds.clone(), needs).into_iter().flatten() {
-            for other in kinds.iter().filter(|other| needs(&kind, other)) {
-                self.wait_for_probe(other).await?;
+        for round in kind_rounds(scope) {
+            for kind in &round {
+                let is_awaited =
+                    |other: &&Part<'_>| needs(kind, other) && !other.starts_in_background();
+                for other in kinds.iter().filter(is_awaited) {
+                    self.wait_for_probe(other).await?;
+                }
+                self.wait_for_dependencies(kind).await?;
+                self.start_all(&kind.hosts)?;
             }
-            self.start_all(&kind.hosts)?;
+            self.let_open_ports(&round).await;
         }
         Ok(())
     }
@@ -320,7 +357,7 @@ impl Prober<'_> {
             let script = self.layout.render(setup, host, &[]);
             let script = self.layout.in_dir_of(self.layout.scope(host), script);
             let purpose = |stdout| Purpose::Setup { stdout };
-            let output = self.run_as(script, purpose, host, self.start_timeout()).await;
+            let output = self.run_as(script.into(), purpose, host, self.start_timeout()).await;
             if !output.is_ok() {
                 let how = output.how_with_stdout() + &diagnosis::of_exited(&**self.hosts, host);
                 return Err(Error::Setup { host, how });
@@ -354,6 +391,19 @@ impl Prober<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a kind starts after another one.
+fn needs(kind: &Part<'_>, other: &Part<'_>) -> bool {
+    kind.scope.variant.dependencies(kind.own_name).contains(&other.own_name)
+}
+
+fn kind_rounds(scope: Scope<'_>) -> Vec<Vec<Part<'_>>> {
+    rounds(scope.kinds(), needs)
+}
+
+fn service_rounds(scope: Scope<'_>) -> Vec<Vec<Part<'_>>> {
+    rounds(scope.all_services(), |service, other| service.dependencies().contains(&other.name))
 }
 
 /// Sorts parts into rounds, so that each needs only those of earlier rounds.

@@ -3,6 +3,9 @@
 //!
 //! A name does not tell a log of messages from a log of writes. So every file counts as data,
 //! unless the user has declared it as scratch.
+//!
+//! Nearly every container writes some files outside its volumes. So of those, only the ones count
+//! that it reads again after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -62,7 +65,8 @@ impl Missed {
             // These show only when the host starts again.
             let read_back = disks.map(|disks| disks.read_back(host)).unwrap_or_default();
 
-            let files = missed.iter().chain(&read_back).chain(&of_clients);
+            let missed = missed.iter().filter(|_| !layout.has_image(host));
+            let files = missed.chain(&read_back).chain(&of_clients);
             let data = sort_out(layout, host, files).data;
             if !data.is_empty() {
                 return Some(Failure::OutOfReach { what: describe(layout, host, &data) });
@@ -184,6 +188,15 @@ fn first_few(files: &BTreeSet<String>) -> String {
 }
 
 fn describe(layout: &Layout, host: Endpoint, data: &BTreeSet<String>) -> String {
+    if layout.has_image(host) {
+        return format!(
+            "the faults of the disk of {host} cannot reach {}, which it reads again after a \
+             restart; give that directory a volume that no other service can write, or declare \
+             files whose loss is not to be tested, as with `disk: {{ scratch: [\"*.pid\"] }}` in x-splitbrain",
+            first_few(data)
+        );
+    }
+
     let (home, declaration) = match layout.node_command() {
         Some(_) => ("SPLITBRAIN_DATA_DIR", "--scratch '*.pid'"),
         None => ("{dir}/data", "scratch = [\"*.pid\"] in [disk]"),

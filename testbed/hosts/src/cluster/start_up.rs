@@ -1,13 +1,19 @@
 //! The first start of a cluster, with the crashes that the scenario has for it.
 
-use checker::{NodeEvent, NodeEventKind};
-use testbed::cluster::Cluster as _;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checker::NodeEventKind;
+use testbed::cluster::Endpoint;
 use testbed::nemesis::start_up;
 use testbed::run::result::Failure;
-use testbed::units::nanoseconds;
+use tokio::time::{sleep, timeout};
 
 use super::ServerCluster;
 use crate::error::Error;
+
+/// A host that runs for longer must be declared as a job, if it is one.
+const JOB_ENDS_WITHIN: Duration = Duration::from_secs(300);
 
 impl ServerCluster {
     /// Awaits the start of the cluster, and injects the faults of the start-up meanwhile.
@@ -23,16 +29,41 @@ impl ServerCluster {
         if let Some(hardware) = self.hosts.hardware() {
             self.layout.hosts().for_each(|host| hardware.end_start_up(host));
         }
+        self.state().has_started = true;
         started
     }
 
-    fn note_crash(&self, kind: NodeEventKind) {
-        let index = self.stamp();
-        let time = nanoseconds(self.now());
+    /// Starts the hosts for the first time, and stops them in good order, for the sake of their
+    /// disks.
+    pub(crate) async fn start_and_stop(&self) -> Result<(), Error> {
+        let prober = self.prober();
+        self.supervised(prober.start_once()).await?;
 
-        let mut state = self.state();
-        state.has_crashed_in_start_up = true;
-        state.events.push(NodeEvent { index, time, node: None, incarnation: 0, sequence: 0, kind });
+        self.hosts.states(); // This notes the jobs that have ended.
+        for host in prober.start_order().into_iter().rev() {
+            self.stop(host).await?;
+            self.hosts.kill(host)?;
+        }
+        Ok(())
+    }
+
+    /// Starts the hosts for the first time, and waits for some of them to end by themselves.
+    pub(crate) async fn start_and_await(&self, jobs: &BTreeSet<Endpoint>) -> Result<(), Error> {
+        self.supervised(self.prober().start_once()).await?;
+
+        let all_done = async {
+            while !jobs.iter().all(|job| self.layout.is_done(*job)) {
+                sleep(Duration::from_secs(1)).await;
+                self.hosts.states(); // This notes the exits.
+            }
+        };
+        let _ = timeout(JOB_ENDS_WITHIN, self.supervised(all_done)).await;
+        Ok(())
+    }
+
+    fn note_crash(&self, kind: NodeEventKind) {
+        self.state().has_crashed_in_start_up = true;
+        self.note_event(kind);
     }
 
     /// Whether a fault of the start-up has fired. A cluster that does not start is then a finding,

@@ -15,6 +15,15 @@ pub enum NotYet {
     Bootstrap { host: Endpoint, how: String, lacks_program: bool },
     #[error("the probe `ready`{} fails: {how}", of_host(*.host))]
     Probe { host: Endpoint, how: String, lacks_program: bool },
+    #[error("the health check of {host} fails: {how}")]
+    Unhealthy { host: Endpoint, how: String },
+    #[error("the job {host} has not ended")]
+    Job { host: Endpoint },
+    #[error(
+        "{part} has opened no port on {host}, although it publishes one; if nothing is to listen \
+         there, remove its `ports`"
+    )]
+    Closed { host: Endpoint, part: String },
     #[error("no operation through {node} succeeds: {why}")]
     Operation { node: Endpoint, why: String },
     #[error("[client.requests] {transcript}, but {rule}; check the paths, the bodies and `reply`")]
@@ -56,7 +65,11 @@ impl NotYet {
     /// The host that has not answered, if that is known.
     pub(crate) fn suspect(&self) -> Option<Endpoint> {
         match self {
-            Self::Probe { host, .. } | Self::Operation { node: host, .. } => Some(*host),
+            Self::Probe { host, .. }
+            | Self::Unhealthy { host, .. }
+            | Self::Job { host }
+            | Self::Closed { host, .. }
+            | Self::Operation { node: host, .. } => Some(*host),
             _ => None,
         }
     }
@@ -70,6 +83,9 @@ impl NotYet {
             Self::InService { why, .. } => why.is_hopeless(),
             Self::Broken { .. } | Self::UnknownPorts => true,
             Self::Ports
+            | Self::Unhealthy { .. }
+            | Self::Job { .. }
+            | Self::Closed { .. }
             | Self::Operation { .. }
             | Self::Rehearsal { .. }
             | Self::Vacant { .. }

@@ -113,6 +113,12 @@ impl Disks {
     /// Notes that the workload begins.
     pub(crate) fn begin(&self, scenario: &Scenario, now: Duration) {
         self.report.lock().origin = now;
+        for (&host, HostDisk { disk, .. }) in &self.hosts {
+            // An entry point writes its configs wherever it likes.
+            if scenario.topology().section_of(host).is_some_and(|part| part.image.is_some()) {
+                disk.forget_outside();
+            }
+        }
         if scenario.old_disks {
             self.hosts.values().for_each(|host| host.disk.write_back());
         }

@@ -53,7 +53,7 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
             moves.push((entry, seen));
         }
     }
-    moves.extend(home.clone().map(|home| (home, PathBuf::from(HOME))));
+    moves.extend(home.map(|home| (home, PathBuf::from(HOME))));
     moves.extend(project.parent().map(|_| (project.to_owned(), PROJECT.into())));
     let built = scenario.command().and_then(|command| command.built.as_ref()?.parent());
     moves.extend(built.map(|dir| (dir.to_owned(), BUILT.into())));
@@ -62,15 +62,8 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
         root.move_to(real, seen);
     }
 
-    // Saved runs and caches change from run to run, and the sandbox has the data of all machines.
-    let files = Subject::files(scenario).into_iter().chain(scenario.system().dir.clone());
-    let needed = Vec::from_iter(files.flat_map(fs::canonicalize).chain(home).chain([here.clone()]));
-    let caches = [Cache::Setup, Cache::Findings, Cache::Survey].into_iter().filter_map(Cache::dir);
-    let ours = scenario.sut.hidden.iter().cloned().chain(caches).chain([sandbox.to_owned()]);
-    for dir in ours.map(|dir| real_path(&dir)) {
-        if !needed.iter().any(|path| path.starts_with(&dir)) {
-            root.hide(&dir);
-        }
+    for dir in hidden(scenario, sandbox) {
+        root.hide(&dir);
     }
 
     outputs::prepare(&scenario.sut.outputs, &mut root);
@@ -82,6 +75,20 @@ pub(crate) fn root_of(scenario: &Scenario, named: &Named, sandbox: &Path) -> Res
         root.put(&templates.seen_at, Entry::Link(root.seen_path(&templates.dir)));
     }
     Ok(root)
+}
+
+/// The directories that no machine sees. Saved runs and caches change from run to run, and the
+/// sandbox has the data of all machines.
+pub(crate) fn hidden(scenario: &Scenario, sandbox: &Path) -> Vec<PathBuf> {
+    let files = Subject::files(scenario).into_iter().chain(scenario.system().dir.clone());
+    let needed =
+        Vec::from_iter(files.flat_map(fs::canonicalize).chain(home()).chain(env::current_dir()));
+
+    let caches = [Cache::Setup, Cache::Findings, Cache::Survey, Cache::Images];
+    let caches = caches.into_iter().filter_map(Cache::dir);
+    let ours = scenario.sut.hidden.iter().cloned().chain(caches).chain([sandbox.to_owned()]);
+    let is_needed = |dir: &PathBuf| needed.iter().any(|path| path.starts_with(dir));
+    ours.map(|dir| real_path(&dir)).filter(|dir| !is_needed(dir)).collect()
 }
 
 /// The entries of the host's temporary directories that machines see. None is within another.

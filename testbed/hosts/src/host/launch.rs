@@ -1,5 +1,6 @@
 //! A command of a system file that runs on a host, in real or in virtual time.
 
+use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use async_trait::async_trait;
 use testbed::cluster::Endpoint;
 use testbed::run::assertions::VARIABLE;
 use testbed::spec::system::NodeCommand;
+use testbed::workload::shell_line;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::sleep;
@@ -37,11 +39,40 @@ const GROUPS: &str = "SPLITBRAIN_GROUPS";
 
 /// A command to start.
 pub(crate) struct Launch {
-    /// A script for `sh`, without placeholders.
-    pub(crate) script: String,
+    pub(crate) script: Script,
     pub(crate) purpose: Purpose,
     /// The file that gets its stderr.
     pub(crate) log: File,
+}
+
+/// What a command runs. It has no placeholders.
+pub(crate) enum Script {
+    /// A text for `sh`.
+    Shell(String),
+    /// A program and its arguments. An image need not have a shell.
+    Words(Vec<String>),
+}
+
+impl From<String> for Script {
+    fn from(text: String) -> Self {
+        Self::Shell(text)
+    }
+}
+
+impl From<Vec<String>> for Script {
+    fn from(words: Vec<String>) -> Self {
+        Self::Words(words)
+    }
+}
+
+/// The text for `sh`.
+impl fmt::Display for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Shell(text) => f.write_str(text),
+            Self::Words(words) => f.write_str(&shell_line(words)),
+        }
+    }
 }
 
 /// What a command is for. That decides its user, its stdin and its stdout.
@@ -95,8 +126,14 @@ impl Launch {
         }
         for server in layout.servers(host) {
             let log = layout.log(host, server.name.as_deref());
+            let script = match server.run {
+                Some(run) => {
+                    layout.in_dir_of(layout.scope(host), layout.render_own(run, host)).into()
+                }
+                None => layout.container(host).expect("it has an image").command.clone().into(),
+            };
             launches.push(Self {
-                script: layout.in_dir_of(layout.scope(host), layout.render_own(server.run, host)),
+                script,
                 log: layout.sandbox().append(&log).map_err(cannot_start(host))?,
                 purpose: Purpose::Server { name: server.name },
             });
@@ -115,7 +152,7 @@ impl Launch {
         }
 
         let log = File::open("/dev/null")?;
-        Ok(Self { script: String::new(), purpose: Purpose::Node(node), log })
+        Ok(Self { script: String::new().into(), purpose: Purpose::Node(node), log })
     }
 }
 
@@ -196,6 +233,7 @@ impl NativeProcess {
         confine: impl FnOnce(&mut Command) -> io::Result<()>,
     ) -> io::Result<Self> {
         let Launch { script, purpose, log } = launch;
+        let script = script.to_string();
         let mut command = match &purpose {
             Purpose::Node(node) => {
                 let mut command = Command::new(&node.path);

@@ -7,10 +7,12 @@
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
 
+mod container;
+mod exits;
 mod placeholders;
 mod upgrade;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
@@ -31,12 +33,16 @@ use testbed::run::assertions::Assertions;
 use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
 
+pub(crate) use self::container::Container;
+pub(crate) use self::exits::Exit;
+use self::exits::Exits;
 use super::data::Listing;
 use super::environment::PROXIES;
 use super::files;
 use super::named::Named;
 use super::sandbox::Sandbox;
 use super::user::User;
+use super::volumes::Volumes;
 use crate::error::{Error, unusable};
 
 /// Maximum number of nodes: each needs an address.
@@ -58,7 +64,8 @@ pub(crate) const OWN_SUBNET: [u8; 3] = [10, 77, 0];
 pub(crate) struct Server<'a> {
     /// Its name, if the host has several.
     pub(crate) name: Option<String>,
-    pub(crate) run: &'a Template,
+    /// `None` for the entry point of an image.
+    pub(crate) run: Option<&'a Template>,
 }
 
 /// Addresses and directories of a cluster.
@@ -69,6 +76,10 @@ pub struct Layout {
     given: Mutex<BTreeMap<Endpoint, Listing>>,
     /// The parameters in which each host differs from its first start.
     changed: Mutex<BTreeMap<Endpoint, Parameters>>,
+    /// The hosts with an image.
+    containers: Mutex<BTreeMap<Endpoint, Arc<Container>>>,
+    volumes: Volumes,
+    exits: Mutex<Exits>,
     plan: Plan,
     subnet: [u8; 3],
     sandbox: Sandbox,
@@ -105,7 +116,11 @@ impl Layout {
     /// The same for hosts with their own roots, user and network.
     pub(crate) fn isolated(plan: Plan, sandbox: Sandbox, named: &Named) -> Result<Self, Error> {
         let root = files::root_of(&plan.scenario, named, sandbox.dir())?;
-        Self::new(plan, sandbox, Some(root), OWN_SUBNET)
+        let mut layout = Self::new(plan, sandbox, Some(root), OWN_SUBNET)?;
+
+        layout.hosts().try_for_each(|host| layout.renew_container(host))?;
+        layout.volumes = layout.place_volumes()?;
+        Ok(layout)
     }
 
     fn new(
@@ -124,6 +139,9 @@ impl Layout {
             assertions: Mutex::default(),
             given: Mutex::default(),
             changed: Mutex::default(),
+            containers: Mutex::default(),
+            volumes: Volumes::default(),
+            exits: Mutex::default(),
         };
         layout.create_dirs()?;
         Ok(layout)
@@ -228,7 +246,8 @@ impl Layout {
             return vec![PathBuf::new()];
         }
         let shared = self.node_command().is_none().then_some(Endpoint::Clients);
-        [host].into_iter().chain(shared).map(|owner| owner.to_string().into()).collect()
+        let own = [host].into_iter().chain(shared).map(|owner| owner.to_string().into());
+        Vec::from_iter(BTreeSet::from_iter(own.chain(self.dirs_with_volumes(host))))
     }
 
     /// The absolute path without links at which programs see a file of the user.
@@ -392,14 +411,18 @@ impl Layout {
     /// The processes of a host.
     pub(crate) fn servers(&self, host: Endpoint) -> Vec<Server<'_>> {
         let processes = match self.section(host) {
-            Some(PartSection { run: Some(run), .. }) => return vec![Server { name: None, run }],
+            Some(PartSection { run, process, image, .. })
+                if run.is_some() || (image.is_some() && process.is_empty()) =>
+            {
+                return vec![Server { name: None, run: run.as_ref() }];
+            }
             Some(section) => &section.process,
             None => &self.scope(host).variant.process,
         };
 
         let servers = (1_u32..).zip(processes).map(|(number, process)| {
             let name = process.name.clone().unwrap_or_else(|| number.to_string());
-            Server { name: (processes.len() > 1).then_some(name), run: &process.run }
+            Server { name: (processes.len() > 1).then_some(name), run: Some(&process.run) }
         });
         servers.collect()
     }
@@ -454,8 +477,9 @@ impl Layout {
         self.hosts().try_for_each(|host| self.write_files(host))
     }
 
-    /// Writes those files of a host that it lacks.
+    /// Writes those files and volumes of a host that it lacks.
     pub(crate) fn write_files(&self, host: Endpoint) -> Result<(), Error> {
+        self.volumes.create_missing(&self.sandbox)?;
         for (name, template) in self.files(host) {
             let path = self.dir(host).join(name);
             if path.exists() {

@@ -13,14 +13,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use testbed::paths::Cache;
 use testbed::run::repeat::hash;
-use tracer::{Access, Footprint};
+use tracer::Access;
 
 use crate::error::Error;
 use crate::host::confined::remove_root;
 use crate::host::data;
 
 /// Number of entries that are kept, the newest.
-const ENTRIES_MAX: usize = 8;
+const ENTRIES_MAX: usize = 16;
 /// Maximum size of an entry in bytes.
 const ENTRY_BYTES_MAX: u64 = 1 << 30;
 
@@ -100,10 +100,14 @@ impl<'a> Entry<'a> {
         inputs.iter().all(|(path, then)| Input::of(path, then.is_listed) == *then).then_some(result)
     }
 
-    /// Copies the sandbox into the entry.
-    pub(super) fn store(&self, footprint: &Footprint, result: &impl Serialize) -> io::Result<()> {
+    /// Copies the sandbox into the entry, which is valid while the `seen` paths are unchanged.
+    pub(super) fn store(
+        &self,
+        seen: &BTreeMap<PathBuf, Access>,
+        result: &impl Serialize,
+    ) -> io::Result<()> {
         let mut inputs = BTreeMap::new();
-        for (path, look) in &footprint.seen {
+        for (path, look) in seen {
             let is_listed = *look == Access::Listed;
             inputs.insert(path.clone(), Input::of(path, is_listed));
 
@@ -145,6 +149,25 @@ impl<'a> Entry<'a> {
         }
         Ok(())
     }
+}
+
+/// A value from an entry without files. If that is missing, `compute` gives the value, and the
+/// paths on which it depends, unless it must not be kept.
+pub(super) fn remembered<T: Serialize + DeserializeOwned>(
+    key: &str,
+    compute: impl FnOnce() -> (T, Option<BTreeMap<PathBuf, Access>>),
+) -> T {
+    let empty = tempfile::tempdir();
+    let entry = empty.iter().find_map(|empty| Entry::open(key, empty.path()));
+    if let Some(Ok(Some(known))) = entry.as_ref().map(Entry::restore) {
+        return known;
+    }
+
+    let (value, seen) = compute();
+    if let Some((entry, seen)) = entry.zip(seen) {
+        let _ = entry.store(&seen, &value);
+    }
+    value
 }
 
 /// Whether a path is a directory whose name is a hash.

@@ -26,7 +26,7 @@ use super::job::Job;
 use super::waiters::SocketWaiters;
 use super::wire::{self, Author};
 use crate::host::excerpt::last_lines_of;
-use crate::host::launch::Purpose;
+use crate::host::launch::{Purpose, Script};
 use crate::host::layout::Layout;
 use crate::host::printed::Lines;
 use crate::host::progress::Progress;
@@ -290,6 +290,9 @@ impl Driver {
         }
 
         let program = self.change().spawn(machine, command).map_err(|error| match error {
+            Error::Exec(error) if matches!(job.script, Script::Words(_)) => {
+                io::Error::new(error.kind(), format!("{}: {error}", command.program.display()))
+            }
             Error::Exec(error) => error,
             other => io::Error::other(format!("it {other}")),
         })?;
@@ -408,7 +411,8 @@ impl Driver {
     /// The failure of a run in which the tracer has stopped a program.
     fn explain(&self, program: TraceeId, error: &Error) -> Failure {
         let job = &self.jobs[&program];
-        let words: Vec<_> = job.script.split_whitespace().collect();
+        let script = job.script.to_string();
+        let words: Vec<_> = script.split_whitespace().collect();
         let command = shortened(&words.join(" "), COMMAND_CHARS_MAX);
 
         let advice = match error {

@@ -10,7 +10,7 @@ use testbed::cluster::messages::LogLine;
 use testbed::units::nanoseconds;
 use tracer::{TraceeId, Tracer};
 
-use crate::host::launch::{Launch, Log, Purpose};
+use crate::host::launch::{Launch, Log, Purpose, Script};
 use crate::host::printed::Lines;
 
 /// Bytes of a line that the page of a run gets. The log file has all of them.
@@ -19,7 +19,7 @@ const LINE_BYTES_MAX: usize = 4096;
 /// A program that the tracer runs.
 pub(super) struct Job {
     pub(super) host: Endpoint,
-    pub(super) script: String,
+    pub(super) script: Script,
     pub(super) purpose: Purpose,
     log: File,
     /// The part of that file which it has written.

@@ -11,7 +11,9 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::Rng as _;
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
 use testbed::interrupt;
+use testbed::run::RunAside;
 use testbed::run::assertions::VARIABLE;
+use testbed::run::backend::Backend as _;
 use testbed::run::result::Failure;
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
@@ -21,6 +23,7 @@ use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
+use super::Virtual;
 use super::clock::ClockHistory;
 use super::driver::Driver;
 use super::job::Job;
@@ -32,7 +35,7 @@ use crate::host::clock::RunClock;
 use crate::host::data::NodeDirs;
 use crate::host::disks::Disks;
 use crate::host::launch::{Launch, Process, Purpose};
-use crate::host::layout::Layout;
+use crate::host::layout::{Container, Layout};
 use crate::host::listener::Listener;
 use crate::host::points::Points;
 use crate::host::process::Signal;
@@ -57,6 +60,8 @@ pub(super) struct Machines {
 struct Host {
     /// The index of its machine in the tracer.
     machine: usize,
+    /// What its root is made of, if it has an image.
+    container: Option<Arc<Container>>,
     /// Empty while it is down.
     servers: Vec<TracedProcess>,
     is_paused: bool,
@@ -129,7 +134,18 @@ impl Machines {
             Disks::new(layout.scenario(), seed, points.clone(), |host| dirs_of(layout, host));
         let mut hosts = BTreeMap::new();
         for host in layout.hosts().chain([Endpoint::Clients]) {
-            let mut machine = Machine::new(host.to_string(), layout.ip(host), view.root.clone());
+            let container = layout.container(host);
+            let root = container
+                .as_ref()
+                .map_or_else(|| view.root.clone(), |own| layout.root_of(host, own));
+            let mut machine = Machine::new(host.to_string(), layout.ip(host), root);
+            if let Some(container) = &container {
+                machine.host_name.clone_from(&container.host_name);
+            }
+            if host == Endpoint::Clients {
+                machine.forwarded_ports = layout.published_ports();
+            }
+
             machine.cpus = cpus_of(layout, seed, host, config.machines.len());
             machine.known_hosts = view.is_connected.then(|| layout.known_hosts(host));
             machine.disk = (host != Endpoint::Clients).then(|| disks.of(host).clone());
@@ -139,7 +155,7 @@ impl Machines {
             let earlier_peers = peers.position(|peer| peer == host).unwrap_or(0) as u32;
             machine.clock = Clock::ahead_by(earlier_peers * CLOCK_SKEW);
 
-            let mut state = Host { machine: config.machines.len(), ..Host::default() };
+            let mut state = Host { machine: config.machines.len(), container, ..Host::default() };
             state.clock.push(Duration::ZERO, machine.clock);
             hosts.insert(host, Mutex::new(state));
             config.machines.push(machine);
@@ -167,6 +183,11 @@ impl Machines {
 
     /// Starts a program on a host. On a suspended host, it begins paused.
     fn launch(&self, at: Endpoint, launch: Launch) -> io::Result<TracedProcess> {
+        // An image lacks the program of the client.
+        let is_misplaced =
+            matches!(launch.purpose, Purpose::ProbeClient) && self.layout.has_image(at);
+        let at = if is_misplaced { Endpoint::Clients } else { at };
+
         let job = Job::new(at, launch)?;
         let mut host = self.host(at);
 
@@ -195,6 +216,18 @@ impl Machines {
         let id = driver.spawn(host.machine, &command, job)?;
         driver.change().set_paused(id, host.is_suspended);
         Ok(TracedProcess { driver: self.driver.clone(), id })
+    }
+
+    /// Gives a host that is down a new root, if an upgrade has changed its container.
+    fn follow_image(&self, at: Endpoint) {
+        let mut host = self.host(at);
+        let Some((old, new)) = host.container.clone().zip(self.layout.container(at)) else {
+            return;
+        };
+        if !Arc::ptr_eq(&old, &new) {
+            self.driver.get().change().replace_root(host.machine, self.layout.root_of(at, &new));
+            host.container = Some(new);
+        }
     }
 
     /// Lets those programs of a host run that no fault holds. A pause spares probes and roles.
@@ -249,10 +282,11 @@ impl Hosts for Machines {
     }
 
     fn start(&self, host: Endpoint) -> Result<(), Error> {
-        if !self.host(host).servers.is_empty() {
+        self.change_network(|network| network.power_on(self.layout.ip(host)));
+        if !self.host(host).servers.is_empty() || self.layout.is_done(host) {
             return Ok(());
         }
-        self.change_network(|network| network.power_on(self.layout.ip(host)));
+        self.follow_image(host);
 
         // What `setup` has written is durable, like an installation of long ago.
         self.disks.of(host).track();
@@ -267,9 +301,13 @@ impl Hosts for Machines {
     fn kill(&self, host: Endpoint) -> Result<(), Error> {
         self.host(host).servers.clear(); // Dropping a program kills it.
 
-        // The machine boots again, so that only its disk keeps anything. The page cache stays.
-        if self.layout.scenario().topology().is_hermetic() {
+        // The machine boots again, which empties what it has in memory. The page cache stays.
+        let has_image = self.layout.has_image(host);
+        if has_image || self.layout.scenario().topology().is_hermetic() {
             self.reboot(host)?;
+        }
+        if has_image && self.driver.get().origin.is_some() {
+            self.disks.of(host).watch_outside();
         }
         Ok(())
     }
@@ -287,8 +325,9 @@ impl Hosts for Machines {
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
         if signal == Signal::SIGTERM {
+            let signal = self.layout.container(host).map_or(signal, |own| own.stop_signal);
             for server in &self.host(host).servers {
-                self.driver.get().change().terminate(server.id);
+                self.driver.get().change().terminate(server.id, signal as i32);
             }
         } else {
             self.host(host).is_paused = signal == Signal::SIGSTOP;
@@ -421,6 +460,10 @@ impl Hardware for Machines {
         let mut driver = self.driver.get();
         let paths = driver.tracer.network().connections(self.layout.ip(host));
         paths.filter_map(|path| self.points.connection(path)).collect()
+    }
+
+    fn aside(&self) -> RunAside {
+        |plan| Virtual::default().run(plan)
     }
 
     fn reach(&self, point: ResolvedPoint) -> oneshot::Receiver<Reached> {

@@ -1,5 +1,6 @@
 //! One run in virtual time, from its directory to its result.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -7,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::text::printable;
+use parking_lot::Mutex;
+use testbed::cluster::Endpoint;
 use testbed::plan::Plan;
 use testbed::run::cost::CallCounts;
 use testbed::run::repeat::Inputs;
@@ -18,11 +21,13 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tracer::Config;
 
+use super::first_start::{self, Reuse};
 use super::fork::Forking;
 use super::machines::Machines;
 use super::stacks::Dumps;
 use super::view::View;
-use super::{Virtual, platform, setup};
+use super::{Virtual, images, platform, setup};
+use crate::cluster::ServerCluster;
 use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
 use crate::error::{Error, NoVirtualTime, unusable};
@@ -44,15 +49,16 @@ pub(super) fn run<C: Phases>(
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<RunResult, Failure> {
-    let named = Named::by(&plan.scenario);
-    let layout = Layout::isolated(plan.clone(), Sandbox::private()?, &named)?;
-    layout.write_all_files()?;
-    let view = View::of(&layout, &named.variables);
-
-    // The paused clock jumps to the next timer whenever all tasks wait.
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    let run = run_cluster(backend, Arc::new(layout), view, progress, new_cluster);
-    let (mut result, dumps) = runtime.expect("timers need no resources").block_on(run)?;
+    let reuse = Reuse::of(plan);
+    let (layout, view) = lay_out(plan.clone())?;
+    let run = run_cluster(backend, layout.clone(), view, &reuse, progress, new_cluster);
+    let (mut result, dumps) = in_virtual_time(run)?;
+    for node in workers_among(layout.doubtful_jobs(), plan, progress)? {
+        let why = "exit code 0, although it keeps running without faults; let it go on after \
+                   errors, or give it `restart: always`";
+        result.failures.insert(0, Failure::NodeStopped { node, why: why.to_owned() });
+    }
+    result.notes.extend(reuse.note().filter(|_| result.failures.is_empty()));
 
     if let Some((dumps, request)) = dumps.zip(backend.stacks.as_ref()) {
         progress.update("reading the stacks".to_owned());
@@ -61,17 +67,71 @@ pub(super) fn run<C: Phases>(
     Ok(result)
 }
 
+fn lay_out(plan: Plan) -> Result<(Arc<Layout>, View), Failure> {
+    let named = Named::by(&plan.scenario);
+    let layout = Layout::isolated(plan, Sandbox::private()?, &named)?;
+    layout.write_all_files()?;
+    let view = View::of(&layout, &named.variables);
+    Ok((Arc::new(layout), view))
+}
+
+fn in_virtual_time<T>(work: impl Future<Output = T>) -> T {
+    // The paused clock jumps to the next timer whenever all tasks wait.
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("timers need no resources").block_on(work)
+}
+
+/// Those of some hosts that keep running if the system has no faults.
+fn workers_among(
+    mut hosts: BTreeSet<Endpoint>,
+    plan: &Plan,
+    progress: &Arc<Progress>,
+) -> Result<BTreeSet<Endpoint>, Failure> {
+    static KNOWN: Mutex<BTreeMap<String, BTreeSet<Endpoint>>> = Mutex::new(BTreeMap::new());
+
+    let Some(calm) = plan.scenario.without_faults().filter(|_| !hosts.is_empty()) else {
+        return Ok(hosts);
+    };
+    let key = format!("{} {hosts:?}", first_start::inputs(&calm));
+    if let Some(workers) = KNOWN.lock().get(&key) {
+        return Ok(workers.clone());
+    }
+
+    let (layout, view) = lay_out(Plan::new(calm, 0))?;
+    in_virtual_time(async {
+        let machines = Machines::create(&layout, &view, 0, Config::default(), progress)?;
+        let cluster = ServerCluster::new(machines.clone(), machines.clone());
+        Ok::<_, Failure>(machines.driver.drive(cluster.start_and_await(&hosts)).await??)
+    })?;
+
+    hosts.retain(|host| !layout.is_done(*host));
+    KNOWN.lock().insert(key, hosts.clone());
+    Ok(hosts)
+}
+
 async fn run_cluster<C: Phases>(
     backend: &Virtual,
     layout: Arc<Layout>,
     view: View,
+    reuse: &Reuse,
     progress: &Arc<Progress>,
     new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C,
 ) -> Result<(RunResult, Option<Dumps>), Failure> {
     let call_log = backend.call_log.as_deref().map(create).transpose()?;
-    let done = setup::ahead(&layout, &view, progress).await?;
+    let mut done = None;
+    if matches!(reuse, Reuse::Yes) {
+        done = first_start::ahead(&layout, &view, progress).await?;
+    }
+    if done.is_none() {
+        done = setup::ahead(&layout, &view, progress).await?;
+    }
 
-    let recording = Config { call_log, ..Config::default() };
+    let is_finished =
+        |host: &Endpoint| done.iter().any(|done| done.finished.contains(&host.to_string()));
+    layout.hosts().filter(is_finished).for_each(|job| layout.note_done(job));
+    let owners = done.as_ref().map(|done| done.owners.clone()).unwrap_or_default();
+
+    let recording = Config { call_log, owners, ..Config::default() };
     let machines = Machines::create(&layout, &view, layout.seed(), recording, progress)?;
     if let Some(path) = &backend.pcap {
         machines.driver.get().tracer.capture(create(path)?).map_err(unusable(path))?;
@@ -87,7 +147,7 @@ async fn run_cluster<C: Phases>(
     let phases = async {
         // The clocks must not be behind the files of a setup that has run ahead.
         sleep(done.as_ref().map_or(Duration::ZERO, |done| done.took)).await;
-        let setup = done.as_ref().map_or(Setup::Due, setup::SetupResult::rest);
+        let setup = done.as_ref().map_or(Setup::Due, |done| done.rest);
         let stop = async {
             tokio::select! {
                 biased;
@@ -106,10 +166,12 @@ async fn run_cluster<C: Phases>(
     let mut inputs = Inputs {
         command: view.command_line,
         environment: view.environment,
+        images: images(layout.scenario())?,
         platform: platform::FACTS.clone(),
         ..Inputs::default()
     };
     inputs.files.extend(done.into_iter().flat_map(|done| done.opened));
+    inputs.files.extend(layout.copied_files());
     for part in layout.scenario().topology().parts() {
         inputs.files.extend(part.schema());
     }

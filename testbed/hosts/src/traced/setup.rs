@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use root::Owners;
 use testbed::cluster::Endpoint;
 use testbed::run::repeat::hash;
 use testbed::run::result::Failure;
@@ -32,19 +33,16 @@ const CACHED_CALLS_MIN: u64 = 2000;
 /// What a run needs to know of a setup besides its files.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(super) struct SetupResult {
-    /// Whether it includes the setup of the nodes.
-    has_nodes: bool,
+    /// What is left for the run to do.
+    pub(super) rest: Setup,
     /// Its virtual time. A certificate that it has made must be valid when the servers start.
     pub(super) took: Duration,
     /// The paths that it has tried to read or to run.
     pub(super) opened: BTreeSet<PathBuf>,
-}
-
-impl SetupResult {
-    /// What is left for the run to do.
-    pub(super) fn rest(&self) -> Setup {
-        if self.has_nodes { Setup::Done } else { Setup::DueForDependents }
-    }
+    /// The owners that the programs of images have given to their files.
+    pub(super) owners: Owners,
+    /// The names of the jobs that have done their work.
+    pub(super) finished: BTreeSet<String>,
 }
 
 /// Sets the hosts up, except those for which that is possible only within the run.
@@ -122,18 +120,29 @@ async fn set_up(
         return Ok(None);
     }
 
-    let done = SetupResult { has_nodes, took: driver.now, opened: driver.tracer.opened() };
+    let done = SetupResult {
+        rest: if has_nodes { Setup::Done } else { Setup::DueForDependents },
+        took: driver.now,
+        opened: driver.tracer.opened(),
+        owners: driver.tracer.owners().clone(),
+        finished: BTreeSet::new(),
+    };
 
     if let Some(entry) = entry.filter(|_| driver.tracer.calls() >= CACHED_CALLS_MIN) {
-        let _ = entry.store(&footprint, &done); // Without a cache, runs are only slower.
+        let _ = entry.store(&footprint.seen, &done); // Without a cache, runs are only slower.
     }
     Ok(Some(done))
 }
 
 /// A hash of all that the setup of these hosts gets from the runner. `None` if they have none, or
-/// if it may depend on the seed.
+/// if it may depend on the seed or on an image.
 fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
     wanted.iter().find_map(|host| layout.setup(*host))?;
+
+    // The key would lack the image, and the first content of its volumes.
+    if layout.hosts().any(|host| layout.has_image(host)) {
+        return None;
+    }
 
     // An entry has the files of the other hosts, too.
     let mut texts = Vec::new();
@@ -165,7 +174,7 @@ fn key(layout: &Layout, view: &View, wanted: &[Endpoint]) -> Option<String> {
 }
 
 /// Removes what a setup has made in the directories of the hosts.
-fn start_afresh(layout: &Layout) -> Result<(), Error> {
+pub(super) fn start_afresh(layout: &Layout) -> Result<(), Error> {
     for host in layout.hosts().chain([Endpoint::Clients]) {
         data::replace(layout.sandbox().open(), &layout.dir(host), None)?;
     }

@@ -3,13 +3,13 @@
 use std::hash::Hash;
 
 use root::{Entry, Root};
-use tracer::Command;
+use tracer::{Command, Credentials};
 
 use super::job::Job;
 use super::search_path::SEARCH_PATH;
 use crate::host::environment::Variables;
 use crate::host::files::USER_VARIABLES;
-use crate::host::launch::Purpose;
+use crate::host::launch::{Purpose, Script};
 use crate::host::layout::Layout;
 
 /// The variable that tells `setup` that costly preparations pay off, since its result is cached.
@@ -70,7 +70,9 @@ impl View {
 
     /// The command of a job, without its seed.
     pub(super) fn command(&self, layout: &Layout, job: &Job) -> Command {
-        let mut environment = self.environment.clone();
+        let container = layout.container(job.host);
+        let mut environment =
+            container.as_ref().map_or(&self.environment, |own| &own.environment).clone();
         if matches!(job.purpose, Purpose::Setup { .. }) {
             environment.insert(VIRTUAL_TIME.to_owned(), "1".to_owned());
         }
@@ -82,7 +84,22 @@ impl View {
             working_dir = dir;
         }
 
-        let mut command = Command::shell(&job.script);
+        let mut command = match &job.script {
+            Script::Shell(text) => Command::shell(text),
+            Script::Words(words) => Command {
+                program: words[0].clone().into(),
+                arguments: words[1..].iter().map(Into::into).collect(),
+                ..Command::default()
+            },
+        };
+        command.working_dir = Some(layout.seen_path(working_dir));
+
+        if let Some(container) = container {
+            let account = &container.account;
+            command.working_dir = Some(container.working_dir.clone());
+            command.credentials = Credentials::new(account.owner, account.further_groups.clone());
+            command.is_container = job.is_server();
+        }
         if let Purpose::Node(node) = &job.purpose {
             command.program = self.command_line[0].clone().into();
             command.arguments = self.command_line[1..].iter().map(Into::into).collect();
@@ -95,7 +112,6 @@ impl View {
                 .into_iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
-            working_dir: Some(layout.seen_path(working_dir)),
             has_input: matches!(
                 job.purpose,
                 Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)

@@ -21,6 +21,9 @@ pub struct Versions {
     kernel: String,
     /// What the server says, if the system file knows how to ask.
     server: Option<String>,
+    /// The digest of each image, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    images: BTreeMap<String, String>,
     /// The hash of each program, and of each file that the system names, by its path.
     pub(super) programs: BTreeMap<String, String>,
 }
@@ -46,6 +49,7 @@ impl Versions {
             splitbrain: env!("CARGO_PKG_VERSION").to_owned(),
             kernel: [std::env::consts::OS, release.trim(), std::env::consts::ARCH].join(" "),
             server: server.flatten().map(|version| redaction.text(&version)),
+            images: backend.images(scenario).unwrap_or_default(),
             programs: programs.collect(),
         }
     }

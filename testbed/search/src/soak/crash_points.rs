@@ -25,7 +25,7 @@ use std::time::Duration;
 use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome};
-use testbed::plan::Plan;
+use testbed::plan::{Goal, Plan};
 use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::spec::scenario::{Call, Scenario, Target};
@@ -35,6 +35,7 @@ use self::runs::Listing;
 use self::steps::{Signature, Step};
 use super::{Config, Control, CrashPoint, Trial, check_works};
 use crate::draw::points::PointGenerator;
+use crate::observer::Observer;
 use crate::planner::Planner;
 use crate::survey::Survey;
 use crate::victims;
@@ -115,7 +116,13 @@ impl<'a> CrashPoints<'a> {
         steps.retain(|step| points.is_wanted(step.made.host.with_peers(), step.made.kind.call));
         points.add_if_failed(&short, &report);
         points.add(&short, Stage::Workload, &steps);
-        points.add(&short, Stage::StartUp, &steps::of_start_up(&result.calls));
+
+        // That run may have begun with the disks of an earlier start.
+        let first_start = Plan { goal: Goal::FirstStart, ..plan };
+        let is_cached = short.topology().has_costly_start();
+        let first = is_cached.then(|| Observer::new(backend).run(&first_start));
+        let calls = &first.as_ref().unwrap_or(&result).calls;
+        points.add(&short, Stage::StartUp, &steps::of_start_up(calls));
         if !points.waiting.is_empty() {
             points.listings =
                 runs::further(&planner, &short, &steps, &points.generator, seed).into();

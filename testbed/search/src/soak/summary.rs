@@ -69,6 +69,9 @@ impl Tally {
         for (name, passes) in &self.commands {
             row("", format!("{} {name}", passes.unwrap_or(0)));
         }
+        if let Some(sentence) = &self.judged {
+            row("judged", sentence.clone());
+        }
         if !self.timeouts.is_empty() {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));

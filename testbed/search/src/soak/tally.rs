@@ -59,6 +59,8 @@ pub struct Tally {
     pub timeouts: BTreeSet<Duration>,
     /// Whether it has shown none, so that the faults aim at a usual one.
     pub(super) assumes_timeout: bool,
+    /// When the command of the workload had to pass, as a sentence.
+    pub(super) judged: Option<String>,
     /// The time that a failover takes.
     pub failover: Option<Duration>,
     /// The factor by which the runs are stretched for that.
@@ -243,7 +245,10 @@ impl Tally {
         for service in &result.failovers_of_services {
             *self.failovers_of_services.entry(*service).or_default() += 1;
         }
-        if trial.plan.scenario.topology().services().next().is_none() {
+
+        // A container may have written its files at a first start that is not part of the run.
+        let topology = trial.plan.scenario.topology();
+        if topology.services().next().is_none() && !topology.has_costly_start() {
             let writes = result.calls.kinds().map(|kind| kind.call == Call::Write).max();
             self.writes_files = self.writes_files.max(writes);
         }

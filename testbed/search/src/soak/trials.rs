@@ -67,6 +67,7 @@ impl<'a> Trials<'a> {
 
         for planner in of_seeds {
             let scenario = &planner.file.scenario;
+            tally.judged = scenario.judged().map(|judged| judged.sentence().to_owned());
             if let Some(survey) = planner.survey() {
                 tally.timeouts.extend(survey.timeouts.iter().map(|time| *time * planner.pace()));
                 tally.assumes_timeout |= survey.timeouts.is_empty() && scenario.command().is_none();

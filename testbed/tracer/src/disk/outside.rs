@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Debug, Default)]
 pub struct Outside {
     changed: BTreeMap<PathBuf, Age>,
+    /// Those that had changed when the watch began, if it has.
+    watched: Option<BTreeSet<PathBuf>>,
     read_back: BTreeSet<PathBuf>,
     /// On a hermetic machine, the last read-only path that a program has tried to change.
     pub refused: Option<PathBuf>,
@@ -30,8 +32,9 @@ impl Outside {
         paths.filter(|path| self.beneath(path).nth(1).is_none())
     }
 
-    /// The [exempt](super::DiskConfig::exempt) files that were opened for reading while they had
-    /// content. Mere output is never read again.
+    /// The files that were opened for reading while they had content, if they are
+    /// [exempt](super::DiskConfig::exempt) or [watched](super::Disk::watch_outside). Mere output is
+    /// never read again.
     pub fn read_back(&self) -> impl Iterator<Item = &Path> {
         self.read_back.iter().map(PathBuf::as_path)
     }
@@ -42,8 +45,14 @@ impl Outside {
         later.take_while(move |path| path.starts_with(top))
     }
 
-    pub(crate) fn note_read(&mut self, path: PathBuf) {
-        self.read_back.insert(path);
+    pub(super) fn watch(&mut self) {
+        self.watched.get_or_insert_with(|| self.changed.keys().cloned().collect());
+    }
+
+    pub(crate) fn note_read(&mut self, path: PathBuf, is_exempt: bool) {
+        if is_exempt || self.watched.as_ref().is_some_and(|watched| watched.contains(&path)) {
+            self.read_back.insert(path);
+        }
     }
 
     pub(crate) fn note_written(&mut self, path: &Path) {

@@ -50,7 +50,10 @@ impl Fixture {
     fn serial(&self, path: &Path) -> Serial {
         let id = FileId::of(&path.metadata().unwrap());
         let inodes = &mut self.disk.cache().inodes;
-        inodes.find(id, 1).unwrap_or_else(|| inodes.add(id, Origin::Run, Times::all(0))).serial
+        inodes
+            .find(id, 1)
+            .unwrap_or_else(|| inodes.add(id, Origin::Run, root::Owner::default(), Times::all(0)))
+            .serial
     }
 
     fn with<T>(&self, name: &str, operation: impl FnOnce(&mut Cache, OpenFile<'_>) -> T) -> T {

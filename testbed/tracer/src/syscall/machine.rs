@@ -49,7 +49,7 @@ pub(super) struct SysInfo {
 pub(super) fn uname(call: &mut Call, names: Ptr<u8>) -> Handled {
     call.perform()?;
 
-    let mut name = call.machine().name.clone().into_bytes();
+    let mut name = call.machine().host_name.clone().into_bytes();
     name.resize(UTSNAME_FIELD - 1, 0);
     call.write_array(names.at(UTSNAME_FIELD), &name)?;
     Ok(Outcome::Return(0))
@@ -65,11 +65,6 @@ pub(super) fn sysinfo(call: &mut Call, info: Ptr<SysInfo>) -> Handled {
         ..SysInfo::zeroed()
     };
     call.write(info, fixed)?;
-    Ok(Outcome::Return(0))
-}
-
-/// The user is in no further group, whatever the real one is in.
-pub(super) fn getgroups(_call: &mut Call) -> Handled {
     Ok(Outcome::Return(0))
 }
 
@@ -142,7 +137,7 @@ pub(super) fn open_substitute(
 fn substitute(call: &mut Call, path: &Path) -> Option<String> {
     let parts: Vec<&str> = path.iter().skip(1).filter_map(|part| part.to_str()).collect();
     Some(match parts[..] {
-        ["proc", "sys", "kernel", "hostname"] => format!("{}\n", call.machine().name),
+        ["proc", "sys", "kernel", "hostname"] => format!("{}\n", call.machine().host_name),
         ["proc", "sys", "kernel", "random", "uuid"] => uuid(call.tracee.random.random()),
         ["proc", "sys", "kernel", "random", "boot_id"] => {
             uuid((u128::from(call.machine().power_losses) << 32) + call.tracee.machine as u128)

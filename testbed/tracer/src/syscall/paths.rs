@@ -89,15 +89,19 @@ pub(super) fn record(call: &mut Call, id: u64) {
     let Some((effect, names)) = Sysno::new(id as usize).and_then(usage) else { return };
 
     // Pipes and sockets have relative names. An empty path leaves a slash at the end.
-    let paths: Vec<PathBuf> = names
+    let named: Vec<PathBuf> = names
         .iter()
         .filter_map(|name| name.read(call))
         .filter(|path| path.is_absolute())
         .map(|path| path.components().collect())
         .collect();
+    let files = &call.cluster.files;
+    let paths: Vec<PathBuf> =
+        named.into_iter().filter_map(|path| files.without_image(path)).collect();
 
     // No call names the interpreter of a script.
     let executable = fs::read_link(format!("/proc/{}/exe", call.pid));
+    let executable = executable.ok().and_then(|path| files.without_image(path));
     let footprint = call.cluster.footprint.as_mut().expect("it is recorded");
     for path in paths.iter().cloned().chain(executable) {
         footprint.seen.entry(path).or_insert(Access::Named);

@@ -13,6 +13,8 @@ use crate::call::{Call, Handled};
 pub(super) enum Rule {
     /// The thread stops, and a handler decides.
     Emulate(Emulation),
+    /// The same on a machine with an image. Elsewhere the call passes.
+    EmulateInImage(Emulation),
     /// The kernel performs the call, without a stop.
     Pass,
     /// The call is refused with an error that programs expect and handle.
@@ -75,14 +77,18 @@ pub(super) fn emulate_if<A, H: Handler<A>>(
     handler: H,
     conditions: impl Into<Vec<Condition>>,
 ) -> Rule {
-    Rule::Emulate(Emulation {
-        handler: Box::new(move |call| handler.run(call)),
-        describe: H::describe,
-        conditions: conditions.into(),
-    })
+    Rule::Emulate(Emulation::new(handler, conditions.into()))
+}
+
+pub(super) fn emulate_in_image<A, H: Handler<A>>(handler: H) -> Rule {
+    Rule::EmulateInImage(Emulation::new(handler, Vec::new()))
 }
 
 impl Emulation {
+    fn new<A, H: Handler<A>>(handler: H, conditions: Vec<Condition>) -> Self {
+        Self { handler: Box::new(move |call| handler.run(call)), describe: H::describe, conditions }
+    }
+
     pub(super) fn run(&self, call: &mut Call) -> Handled {
         (self.handler)(call)
     }
@@ -92,7 +98,9 @@ impl Rule {
     /// The arguments of a call, as far as their types are known.
     pub(super) fn describe(&self, registers: [u64; 6]) -> String {
         match self {
-            Self::Emulate(emulation) => (emulation.describe)(registers),
+            Self::Emulate(emulation) | Self::EmulateInImage(emulation) => {
+                (emulation.describe)(registers)
+            }
             _ => "…".to_owned(),
         }
     }
@@ -100,7 +108,7 @@ impl Rule {
     /// When the call passes without a stop. An empty list means always.
     fn passes(&self) -> Option<Vec<SeccompRule>> {
         match self {
-            Self::Pass => Some(Vec::new()),
+            Self::Pass | Self::EmulateInImage(_) => Some(Vec::new()),
             Self::Emulate(Emulation { conditions, .. }) if !conditions.is_empty() => {
                 let none_holds = conditions.iter().flat_map(Condition::negated).collect();
                 Some(vec![SeccompRule::new(none_holds).expect("there is a condition")])
@@ -130,7 +138,7 @@ impl Condition {
 
 /// The filter for the rules of all calls, in the order of their numbers. It lists what passes, so
 /// an unknown call stops. So do the calls for whose numbers `must_stop` holds.
-pub(super) fn filter(rules: &[Rule], must_stop: fn(usize) -> bool) -> BpfProgram {
+pub(super) fn filter(rules: &[Rule], must_stop: impl Fn(usize) -> bool) -> BpfProgram {
     let passed = (0..).zip(rules).filter_map(|(number, rule)| Some((number, rule.passes()?)));
     let filter = SeccompFilter::new(
         passed.filter(|(number, _)| !must_stop(*number as usize)).collect(),

@@ -11,14 +11,15 @@ use syscalls::Sysno;
 
 use super::rule::Condition::{HasAnyOf, IsOneOf};
 use super::rule::Rule::{self, Fail, Pass};
-use super::rule::{emulate, emulate_if};
+use super::rule::{emulate, emulate_if, emulate_in_image};
+use super::user::{Group, User};
 
 pub(super) fn rule(call: Sysno) -> Rule {
     use Sysno::*;
 
     use super::{
         descriptor, epoll, file, futex, io, ipc, machine, pipe, poll, process, random, signal,
-        socket, time, timer,
+        socket, time, timer, user,
     };
 
     match call {
@@ -55,10 +56,6 @@ pub(super) fn rule(call: Sysno) -> Rule {
         clone | clone3 | fork | vfork | exit_group | set_tid_address | set_robust_list
         | get_robust_list | arch_prctl | prctl | personality | pidfd_open | getpid | getppid
         | gettid | getpgid | getpgrp | getsid | setpgid | setsid | getrlimit => Pass,
-        getgroups => emulate(machine::getgroups),
-        getuid | geteuid | getresuid | getgid | getegid | getresgid | capget | setuid
-        | setreuid | setresuid | setfsuid | setgid | setregid | setresgid | setfsgid
-        | setgroups | capset => Pass,
         getpriority
         | setpriority
         | ioprio_get
@@ -72,6 +69,24 @@ pub(super) fn rule(call: Sysno) -> Rule {
         | sched_get_priority_max
         | sched_get_priority_min => Pass,
         sched_rr_get_interval => emulate(machine::sched_rr_get_interval),
+
+        // Users.
+        getuid => emulate_in_image(user::getid::<User>),
+        getgid => emulate_in_image(user::getid::<Group>),
+        geteuid | setfsuid => emulate_in_image(user::geteid::<User>),
+        getegid | setfsgid => emulate_in_image(user::geteid::<Group>),
+        getresuid => emulate_in_image(user::getresid::<User>),
+        getresgid => emulate_in_image(user::getresid::<Group>),
+        setuid => emulate_in_image(user::setid::<User>),
+        setgid => emulate_in_image(user::setid::<Group>),
+        setreuid => emulate_in_image(user::setreid::<User>),
+        setregid => emulate_in_image(user::setreid::<Group>),
+        setresuid => emulate_in_image(user::setresid::<User>),
+        setresgid => emulate_in_image(user::setresid::<Group>),
+        setgroups => emulate_in_image(user::setgroups),
+        getgroups => emulate(user::getgroups),
+        capget | capset => Pass,
+        chroot => emulate(user::chroot),
 
         // Signals.
         kill | rt_sigqueueinfo => emulate(signal::kill),
@@ -181,11 +196,14 @@ pub(super) fn rule(call: Sysno) -> Rule {
         readlinkat => emulate(machine::readlinkat),
         setxattr | lsetxattr => emulate(file::setxattr),
         fsetxattr => emulate(file::fsetxattr),
-        chmod | chown | removexattr => emulate(file::chmod),
-        lchown | lremovexattr => emulate(file::lchown),
-        fchmod | fchown | fremovexattr => emulate(file::fchmod),
+        chmod | removexattr => emulate(file::chmod),
+        lremovexattr => emulate(file::lremovexattr),
+        fchmod | fremovexattr => emulate(file::fchmod),
         fchmodat => emulate(file::fchmodat),
         fchmodat2 => emulate(file::fchmodat2),
+        chown => emulate(file::chown),
+        lchown => emulate(file::lchown),
+        fchown => emulate(file::fchown),
         fchownat => emulate(file::fchownat),
         access | faccessat | faccessat2 | getcwd | chdir | fchdir | umask | getxattr
         | lgetxattr | fgetxattr | listxattr | llistxattr | flistxattr => Pass,
@@ -230,10 +248,10 @@ pub(super) fn rule(call: Sysno) -> Rule {
 
         // As in a container without privileges.
         clock_settime | settimeofday | adjtimex | clock_adjtime | sethostname | setdomainname
-        | syslog | reboot | bpf | ptrace | process_vm_writev | pidfd_getfd | kcmp | chroot
-        | pivot_root | mount | umount2 | unshare | setns | swapon | swapoff | acct | iopl
-        | ioperm | init_module | finit_module | delete_module | vhangup | quotactl
-        | fanotify_init | open_by_handle_at => Fail(Errno::EPERM),
+        | syslog | reboot | bpf | ptrace | process_vm_writev | pidfd_getfd | kcmp | pivot_root
+        | mount | umount2 | unshare | setns | swapon | swapoff | acct | iopl | ioperm
+        | init_module | finit_module | delete_module | vhangup | quotactl | fanotify_init
+        | open_by_handle_at => Fail(Errno::EPERM),
 
         // As on a kernel without them, such as `io_uring_setup`. Programs then use other calls.
         _ => Fail(Errno::ENOSYS),

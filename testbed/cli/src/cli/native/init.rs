@@ -8,10 +8,12 @@ use std::process::ExitCode;
 use checker::text::quoted;
 use testbed::error::Error;
 use testbed::schema::Format;
-use testbed::spec::system::Marks;
 
 use crate::cli::print;
-use crate::init;
+use crate::compose;
+
+/// A system that needs only Python.
+const EXAMPLE: &str = include_str!("init/example.toml");
 
 /// The files that Compose looks for, in its order.
 const COMPOSE_FILES: [&str; 4] =
@@ -19,24 +21,24 @@ const COMPOSE_FILES: [&str; 4] =
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct Flags {
-    /// Compose files, of which later ones override earlier ones [default: write an example]
-    #[arg(value_name = "COMPOSE_FILE")]
-    compose: Vec<PathBuf>,
+    /// Version 0.4 converted Compose files
+    #[arg(hide = true)]
+    files: Vec<String>,
     /// Write this file, which must not exist
     #[arg(short, long, value_name = "FILE", default_value = "system.toml")]
     output: PathBuf,
 }
 
-pub(super) fn run(Flags { compose, output }: &Flags) -> Result<ExitCode, Error> {
-    if let Some(file) = compose.iter().find(|file| file.extension() == Some("toml".as_ref())) {
-        let file = file.display();
-        return Err(Error::Usage(format!("{file} is no Compose file; to write it, use -o {file}")));
+pub(super) fn run(Flags { files, output }: &Flags) -> Result<ExitCode, Error> {
+    if let Some(file) = files.first() {
+        return Err(Error::Usage(if compose::is_file(file) {
+            format!("a Compose file needs no conversion; run `{}`", soak_of(file))
+        } else {
+            format!("init reads no file; to write {file}, use -o {file}")
+        }));
     }
 
-    let dir = Path::new(".").join(output).with_file_name("");
-    let dir = dir.canonicalize().map_err(|error| unwritable(output, &error))?;
-    let text = init::system_file(compose, &dir).map_err(|error| Error::Usage(error.to_string()))?;
-
+    let text = format!("#:schema ./{}\n\n{EXAMPLE}", Format::System.schema_file());
     create(output, &text).map_err(|error| unwritable(output, &error))?;
     print(&format!("Wrote {}.\n", output.display()));
 
@@ -47,33 +49,18 @@ pub(super) fn run(Flags { compose, output }: &Flags) -> Result<ExitCode, Error> 
         Err(error) => return Err(unwritable(&schema, &error)),
     }
 
-    let marks = Marks::of(&text);
-    if !marks.is_empty() {
-        print(&format!("\nThe file is not complete. {marks}\n"));
-    }
-    print_next_steps(output, compose.is_empty());
-    Ok(ExitCode::SUCCESS)
-}
-
-fn print_next_steps(output: &Path, is_example: bool) {
     let file = quoted(&output.to_string_lossy());
-    if !is_example {
-        print(&format!(
-            "\nNext, with the command of your tests in place of pytest:\n  \
-             splitbrain run no-faults -s {file} -- pytest\n  \
-             splitbrain soak -s {file} --for 5m -- pytest\n"
-        ));
-        return;
-    }
-
     print(&format!(
         "\nNext:\n  splitbrain run no-faults -s {file}\n  splitbrain soak -s {file} --for 1m\n"
     ));
     if let Some(found) = COMPOSE_FILES.iter().find(|name| Path::new(name).is_file()) {
-        print(&format!(
-            "\nTo start from {found} instead:\n  splitbrain init {found} -o app.toml\n"
-        ));
+        print(&format!("\nOr test {found}, with your tests:\n  {}\n", soak_of(found)));
     }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn soak_of(compose_file: &str) -> String {
+    format!("splitbrain soak -s {} -- pytest", quoted(compose_file))
 }
 
 fn create(path: &Path, text: &str) -> io::Result<()> {

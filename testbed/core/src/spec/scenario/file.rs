@@ -15,6 +15,7 @@ use crate::date::Date;
 use crate::spec::known_failure::KnownFailure;
 use crate::spec::system::{DiskModel, OrderedTable};
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::Judged;
 use crate::workload::limits::Limits;
 use crate::workload::load::LoadChange;
 use crate::workload::settings::{Levels, Mix, Values};
@@ -184,6 +185,8 @@ pub(super) struct Workload {
     pub(super) deadline: Option<Spanned<HumanDuration>>,
     /// Time after which a command counts as hanging; default 10 minutes.
     pub(super) timeout: Option<Spanned<HumanDuration>>,
+    /// When a command must pass; by default after the recovery.
+    pub(super) judge: Option<Spanned<Judged>>,
     /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
     /// what the clients can do, at most 300, and 0 for a script.
     pub(super) min_ok: Option<Spanned<u64>>,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{ScenarioError, ScenarioFile, SystemUnderTest, suite, validate};
+use super::{Scenario, ScenarioError, ScenarioFile, SystemUnderTest, suite, validate};
 use crate::problem::listed;
 use crate::workload::WorkloadError;
 
@@ -81,6 +81,18 @@ impl SystemUnderTest {
         }
         names.extend(suite::Suite::Common.names());
         listed(names)
+    }
+}
+
+impl Scenario {
+    /// The scenario `no-faults` with the cluster and the kind of workload of this one. It is the
+    /// same for all seeds that have those.
+    #[must_use]
+    pub fn without_faults(&self) -> Option<Self> {
+        let workload = Some(self.workload.kind.clone());
+        let sut = SystemUnderTest { workload, keep_data_in: None, ..self.sut.clone() };
+        let plain = sut.find("no-faults").ok()?.scenario.under(&self.variant);
+        Some(Self { cluster: self.cluster.clone(), date: self.date, ..plain })
     }
 }
 

@@ -116,6 +116,12 @@ impl<'a> Topology<'a> {
         [self.scope().kinds(), self.scope().all_services()].concat()
     }
 
+    /// Whether the first start does more than a later one, apart from `setup`.
+    #[must_use]
+    pub fn has_costly_start(self) -> bool {
+        self.parts().iter().any(|part| part.section.image.is_some() || part.section.init.is_some())
+    }
+
     /// The one of these that has a name.
     #[must_use]
     pub fn part(self, name: &str) -> Option<Part<'a>> {
@@ -439,6 +445,12 @@ impl<'a> Part<'a> {
     #[must_use]
     pub fn included(&self) -> Option<Scope<'a>> {
         self.section.included.as_ref().and(self.scope.topology.included(&self.name))
+    }
+
+    /// Whether other parts start before it is ready, unless they depend on it.
+    #[must_use]
+    pub fn starts_in_background(&self) -> bool {
+        self.section.image.is_some() && self.section.init.is_none()
     }
 
     /// The path of its `schema`.

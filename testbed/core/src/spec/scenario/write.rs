@@ -137,6 +137,9 @@ fn workload(text: &mut String, scenario: &Scenario) -> fmt::Result {
     if let Some(timeout) = workload.timeout {
         writeln!(text, "timeout = \"{}\"", HumanDuration(timeout))?;
     }
+    if let Some(judge) = workload.judge {
+        writeln!(text, "judge = \"{judge}\"")?;
+    }
     if let Some(min_ok) = workload.stated_min_ok {
         writeln!(text, "min_ok = {min_ok}")?;
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-use super::http::{Routes, Statuses};
+use super::http::{Route, Routes, Statuses};
 use super::{OrderedTable, Template};
 use crate::problem::{did_you_mean, listed};
 use crate::workload::protocol::Message;
@@ -74,6 +74,13 @@ pub struct Client {
     /// HTTP: the request of each operation, as `WORKLOAD.OPERATION`.
     #[serde(default)]
     pub requests: OrderedTable<Routes>,
+    /// HTTP: requests that are sent once in a run, such as that for an account. All sessions get
+    /// the values that they save.
+    #[serde(default)]
+    pub setup: Vec<Route>,
+    /// HTTP: the requests with which each session begins, and begins again if it has ended.
+    #[serde(default)]
+    pub login: Vec<Route>,
     /// HTTP: the headers of all requests.
     #[serde(default)]
     pub headers: BTreeMap<String, Template>,
@@ -125,6 +132,13 @@ impl Client {
     #[must_use]
     pub fn is_http(&self) -> bool {
         self.builtin == Some(Builtin::Http)
+    }
+
+    /// The names of the values that HTTP requests save.
+    pub fn saved_names(&self) -> impl Iterator<Item = &String> {
+        let operations = self.requests.entries().flat_map(|(_, routes)| routes.entries());
+        let routes = self.setup.iter().chain(&self.login).chain(operations.map(|(_, route)| route));
+        routes.flat_map(|route| route.save.keys())
     }
 
     /// The HTTP requests of a workload, with the name under which the file lists them.

@@ -2,6 +2,7 @@
 //! `docs/http.md` is the reference.
 
 mod reply;
+mod saved;
 pub(super) mod status;
 pub(super) mod validate;
 
@@ -11,6 +12,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use self::reply::{Reply, Selector, Source};
+pub use self::saved::{Place, Saved};
 pub use self::status::{Meaning, Statuses};
 use super::{OrderedTable, Template};
 use crate::spec::pattern::Pattern;
@@ -59,6 +61,9 @@ pub struct Route {
 
     /// Where the reply has the result. Default: the whole body.
     pub reply: Option<Reply>,
+    /// The parts of the reply that become placeholders of later requests, by their names.
+    #[serde(default)]
+    pub save: BTreeMap<String, Saved>,
     /// What statuses mean. These come before those of the client.
     #[serde(default)]
     pub statuses: Statuses,

@@ -1,11 +1,14 @@
 //! `[kinds]` and `[services]`: the parts of a system, each a set of hosts that run the same.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::{Description, OrderedTable, Probe, Process, System, Template, Variant, text};
+use super::{
+    ContainerSection, Description, OrderedTable, Probe, Process, Restart, System, Template,
+    Variant, text,
+};
 use crate::name::Name;
 
 /// Joins the name of a service to that of a service of its own, or to the number of a member:
@@ -41,6 +44,15 @@ pub struct PartSection {
     /// Several commands, in place of `run`.
     #[serde(default)]
     pub process: Vec<Process>,
+    /// The OCI image that its hosts run: a name, or the path of an archive.
+    pub image: Option<Template>,
+    /// What they change in that image.
+    pub(super) container: Option<ContainerSection>,
+    /// When a host whose process has exited by itself is started again. Default: as the file says.
+    pub restart: Option<Restart>,
+    /// Whether it does some work and exits, as a migration does. It is ready once it has succeeded.
+    #[serde(default)]
+    pub job: bool,
     /// A command that runs once for each host, before its first start.
     pub setup: Option<Template>,
     /// Succeeds once a host answers.
@@ -53,6 +65,9 @@ pub struct PartSection {
     pub aliases: Vec<Spanned<String>>,
     /// What must be ready before it starts. Default: the services whose placeholders it uses.
     pub depends_on: Option<Vec<Spanned<String>>>,
+    /// The parts with images that must have started before it, but need not be ready.
+    #[serde(default)]
+    pub after: Vec<Spanned<String>>,
 
     /// Services: a shipped system or the path of a system file, with an optional `:VARIANT`.
     pub system: Option<Spanned<String>>,
@@ -96,6 +111,13 @@ impl PartSection {
         self.run.iter().chain(self.process.iter().map(|process| &process.run))
     }
 
+    /// What it changes in its image.
+    #[must_use]
+    pub fn container(&self) -> &ContainerSection {
+        static NOTHING: LazyLock<ContainerSection> = LazyLock::new(ContainerSection::default);
+        self.container.as_ref().unwrap_or(&NOTHING)
+    }
+
     /// The value that it gives to a parameter of its system.
     #[must_use]
     pub fn argument(&self, parameter: &str) -> Option<Template> {
@@ -111,7 +133,7 @@ impl PartSection {
         let arguments = self.parameters.names().filter_map(|name| self.argument(name));
 
         let own = self.commands().chain(&self.setup).chain(&self.init).chain(ready).chain(files);
-        own.cloned().chain(arguments).collect()
+        own.chain(self.container().templates()).cloned().chain(arguments).collect()
     }
 }
 
@@ -164,19 +186,21 @@ impl Description {
         self.refers_to(template, service) || template.text().split(is_separator).any(is_host)
     }
 
-    /// The parts of this file that must be ready before one of them starts.
+    /// The parts of this file that start before one of them.
     #[must_use]
     pub fn dependencies(&self, name: &str) -> Vec<&str> {
         let Some(part) = self.services.get(name).or(self.kinds.get(name)) else {
             return Vec::new();
         };
-        if let Some(stated) = &part.depends_on {
-            return stated.iter().map(|name| name.get_ref().as_str()).collect();
+        let earlier = part.depends_on.iter().flatten().chain(&part.after);
+        let stated = earlier.map(|name| name.get_ref().as_str());
+        if part.depends_on.is_some() {
+            return stated.collect();
         }
 
         let templates = part.templates();
         let is_used = |other: &&str| templates.iter().any(|text| self.refers_to(text, other));
-        self.services.names().filter(|other| *other != name).filter(is_used).collect()
+        self.services.names().filter(|other| *other != name).filter(is_used).chain(stated).collect()
     }
 
     /// Whether the file has commands for its nodes, and not only containers.

@@ -7,11 +7,11 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::http::status::OUTCOMES;
-use super::http::{Meaning, Selector, Source, Statuses};
+use super::http::{Meaning, Place, Saved, Selector, Source, Statuses};
 use super::variants::SHARED;
 use super::{
-    Description, FaultNames, OrderedTable, Parameter, Probe, PromiseLists, Role, Scratch, Template,
-    Workloads, parameter, probe,
+    Description, FaultNames, Mount, OrderedTable, Parameter, Probe, PromiseLists, PublishedPort,
+    Restart, Role, Scratch, Template, Workloads, parameter, probe,
 };
 use crate::schema::generate::{generator, implement, matching, one_of, refine, root, scalar};
 use crate::spec::pattern::Pattern;
@@ -23,6 +23,9 @@ implement! {
     Template => |_| json!({ "type": "string" }),
     Pattern => |_| json!({ "type": "string" }),
     Scratch => |_| json!({ "type": "string" }),
+    Mount => |_| matching("^([^:]+:)?/[^:]+(:ro)?$"),
+    PublishedPort => |_| matching("^[0-9]+:[0-9]+$"),
+    Restart => |_| matching("^(no|always|unless-stopped|on-failure(:[0-9]+)?)$"),
     HumanDuration => |_| matching("^(0|([0-9.]+ *[a-zµ]+ *)+)$"),
     ByteSize => |_| matching("^[0-9]+(B|KiB|MiB|GiB)$"),
     Check => |_| one_of(explanations().map(Check::of)),
@@ -46,6 +49,9 @@ implement! {
         generator.subschema_for::<Selector>(),
         { "type": ["number", "boolean", "array"] },
     ] }),
+    Saved => |generator| json!({
+        "anyOf": [matching("^(/|$)"), generator.subschema_for::<Place>()],
+    }),
     Parameter => |generator| json!({
         "anyOf": [scalar(), parameter::Fields::json_schema(generator)],
     }),

@@ -26,12 +26,29 @@ pub(super) const OF_SHARD: [&str; 2] = ["shard", "shard_first_ip"];
 const RESERVED: &str = "follower writer replica shard majority minority any node idle all clients \
     at when after start_by until for point caller parameters";
 
+/// Further words that would be ambiguous as the name of a kind or a service.
+const NO_PARTS: [&str; 4] = ["first", "shard_first", "leader", "localhost"];
+
 /// What a system file must know of the faults that every system has.
 pub(crate) struct FaultNames {
     /// The fields of a scenario. No role, service or action may have such a name.
     pub(crate) kinds: Vec<String>,
     /// What `tolerates` may list besides actions.
     pub(crate) tolerable: Vec<String>,
+}
+
+pub(crate) fn is_reserved(word: &str, faults: &FaultNames) -> bool {
+    let of_faults = faults.kinds.iter().map(String::as_str);
+    RESERVED.split_whitespace().chain(NO_PARTS).chain(of_faults).any(|reserved| reserved == word)
+}
+
+/// Whether a name is that of a node, and also of the kind that has just this node.
+fn is_only_node(system: &Description, name: &str) -> bool {
+    let mut kinds = Vec::from_iter(system.kinds.entries());
+    kinds.sort_by_key(|(kind, _)| Some(*kind) != system.client().kind.as_deref());
+
+    let single = kinds.into_iter().take_while(|(_, kind)| kind.nodes.is_none());
+    (1..).zip(single).any(|(id, (kind, _))| kind == name && name == format!("n{id}"))
 }
 
 fn invalid<T>(span: Span, message: impl Into<String>) -> Located<T> {
@@ -129,6 +146,8 @@ fn misplaced_field(client: &Client) -> Option<&'static str> {
         ("address", client.address.is_some() && client.run.is_some()),
         ("operations", client.operations.is_some() && client.is_http()),
         ("requests", !client.requests.is_empty() && !client.is_http()),
+        ("setup", !client.setup.is_empty() && !client.is_http()),
+        ("login", !client.login.is_empty() && !client.is_http()),
         ("headers", !client.headers.is_empty() && !client.is_http()),
         ("statuses", !client.statuses.is_empty() && !client.is_http()),
         ("levels", client.levels.is_some() && client.builtin.is_some()),
@@ -168,7 +187,7 @@ fn names(system: &Description, faults: &FaultNames) -> Located<()> {
     for name in parts() {
         let text = name.get_ref().as_str();
         let is_node = text.strip_prefix('n').is_some_and(|id| id.parse::<u64>().is_ok());
-        if is_node || matches!(text, "first" | "shard_first" | "leader" | "localhost") {
+        if (is_node && !is_only_node(system, text)) || NO_PARTS.contains(&text) {
             return invalid(name.span(), format!("the name {text} is in use; choose another"));
         }
     }
@@ -382,13 +401,16 @@ fn containers(system: &Description) -> Located<()> {
 
 /// Checks that each template uses only the placeholders that have a value where it is rendered.
 fn placeholders(system: &Description) -> Located<()> {
-    // These two are rendered before a cluster exists.
+    // These are rendered before a cluster exists.
     let parameters: Vec<String> = system.parameters.names().map(str::to_owned).collect();
     if let Some(detection) = &system.failure_detection {
         detection.check(&parameters)?;
     }
     if let Some(install) = &system.install {
         install.version.check(&parameters)?;
+    }
+    for (_, part) in system.services.entries().chain(system.kinds.entries()) {
+        part.image.iter().try_for_each(|image| image.check(&parameters))?;
     }
 
     let of_node = system.node_placeholders();

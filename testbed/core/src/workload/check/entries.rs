@@ -15,7 +15,8 @@ pub(super) const ASSERTIONS: Entry = Entry {
 pub(super) const EXIT_CODE: Entry = Entry {
     name: "exit_code",
     summary: "The command of the workload succeeds.",
-    definition: "The command exits with 0 within its `timeout`.",
+    definition: "The command exits with 0 within its `timeout`. On a system it must do so after the \
+        recovery, or with --judge throughout also during the faults.",
     source: "The convention of test runners.",
     needs: "A command after `--`.",
     evidence: "Each test that has failed, with its part of the output. For a hang, the stacks.",

@@ -15,13 +15,19 @@ use testbed::seed::stream;
 use testbed::workload::protocol::{Key, Message};
 use testbed::workload::{Function, Invocation};
 
+use super::session::Setup;
+
 /// Number of replies, none of which fits, that make a mapping doubtful.
 const REPLIES_MIN: u64 = 5;
 /// The same for a user's workload, which may well ask for things that rarely exist.
 const OWN_REPLIES_MIN: u64 = 30;
 
 #[derive(Default)]
-pub(crate) struct Ledger(Mutex<State>);
+pub(crate) struct Ledger {
+    state: Mutex<State>,
+    /// The session that sends the requests of `setup` holds this lock meanwhile.
+    pub(super) setup: tokio::sync::Mutex<Setup>,
+}
 
 #[derive(Default)]
 struct State {
@@ -70,23 +76,30 @@ struct Replies {
 impl Ledger {
     /// A UUID of version 4 that follows from the seed.
     pub(super) fn next_uuid(&self, seed: u64) -> String {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.operations += 1;
         let bytes = stream(seed, "uuid", state.operations).random();
         uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
     }
 
     pub(super) fn note_mistake(&self, why: &str) {
-        self.0.lock().mistake.get_or_insert_with(|| why.to_owned());
+        self.state.lock().mistake.get_or_insert_with(|| why.to_owned());
     }
 
     pub(crate) fn note_fault(&self) {
-        self.0.lock().has_met_fault = true;
+        self.state.lock().has_met_fault = true;
+    }
+
+    /// Whether a fault may be to blame for a login that does not work.
+    pub(super) fn blames_fault(&self) -> bool {
+        let mut state = self.state.lock();
+        state.has_odd_reply |= state.has_met_fault;
+        state.has_met_fault
     }
 
     /// Whether the server may be to blame for a reply that does not fit the mapping.
     pub(super) fn blames_server(&self, message: &Message, status: StatusCode) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.has_odd_reply |= state.has_met_fault;
 
         // A key may be missing, or a queue empty. These requests have no such reason for a 404.
@@ -97,13 +110,13 @@ impl Ledger {
     }
 
     pub(super) fn note_success(&self, invocation: &Invocation) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.has_written |= !invocation.is_read();
         state.working.insert(invocation.function.request_type().to_owned());
     }
 
     pub(super) fn note_reply(&self, message: &Message, evidence: Evidence, transcript: &str) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if evidence == Evidence::Blank && message.function.is_read() && !state.has_written {
             return; // There is nothing to find yet.
         }
@@ -121,7 +134,7 @@ impl Ledger {
 
     /// Judges the mapping at the end of a run.
     pub(crate) fn assess(&self, is_complete: bool) -> Mapping {
-        let state = self.0.lock();
+        let state = self.state.lock();
         if let Some(why) = state.mistake.clone() {
             return Mapping::Wrong(why);
         }

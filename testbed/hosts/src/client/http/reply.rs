@@ -17,6 +17,10 @@ use super::connection::Reply;
 /// would leave an operation untested, or make a healthy server look stuck.
 const OF_WRONG_REQUESTS: [u16; 11] = [400, 401, 403, 404, 405, 406, 410, 411, 415, 422, 501];
 
+pub(super) fn is_of_wrong_request(status: StatusCode) -> bool {
+    status.is_redirection() || OF_WRONG_REQUESTS.contains(&status.as_u16())
+}
+
 /// What a reply has said.
 pub(super) struct Reading {
     pub(super) completion: Completion,
@@ -75,7 +79,7 @@ impl Reader<'_> {
             Ok(stated)
         } else if status.is_success() {
             Ok(&Meaning::Ok)
-        } else if status.is_redirection() || OF_WRONG_REQUESTS.contains(&code) {
+        } else if is_of_wrong_request(status) {
             Err(Mistake::Status(status))
         } else {
             Ok(&Meaning::Info)

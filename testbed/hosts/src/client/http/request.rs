@@ -1,9 +1,11 @@
 //! Builds the request of an operation.
 
+use std::cell::Cell;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use hyper::Request;
 use hyper::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue};
+use hyper::{Request, Uri};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use testbed::cluster::Endpoint;
@@ -11,6 +13,7 @@ use testbed::spec::system::Template;
 use testbed::spec::system::http::{AS_BASE64, AS_TEXT, Route, UUID};
 
 use super::Mistake;
+use super::session::Session;
 use crate::host::layout::Layout;
 
 /// What is encoded in a value: all but the unreserved characters of RFC 3986.
@@ -28,12 +31,13 @@ pub(super) struct Placeholders<'a> {
     pub(super) uuid: String,
     pub(super) layout: &'a Layout,
     pub(super) node: Endpoint,
+    pub(super) memory: &'a Session,
 }
 
 impl Placeholders<'_> {
     pub(super) fn request(&self, route: &Route, host: &str) -> Result<Request<String>, Mistake> {
         let (method, path) = route.request_line();
-        let path = path.try_render(|name| self.text(name).map(|text| encoded(&text)))?;
+        let path = self.path(path)?;
         let mut builder = Request::builder()
             .method(method)
             .uri(utf8_percent_encode(&path, IN_URL).to_string())
@@ -48,14 +52,31 @@ impl Placeholders<'_> {
         }
         let mut request = builder.body(body.unwrap_or_default())?;
 
-        // Each header replaces an earlier one of its name.
-        for (name, value) in self.layout.system().client().headers.iter().chain(&route.headers) {
+        // Each header replaces an earlier one of its name. A token is missing before the login.
+        let has_value = |value| !matches!(self.render(value), Err(Mistake::Unsaved(_)));
+        let of_client = self.layout.system().client().headers.iter();
+        for (name, value) in of_client.filter(|(_, value)| has_value(value)).chain(&route.headers) {
             let name = HeaderName::try_from(name).map_err(hyper::http::Error::from)?;
             let value =
                 HeaderValue::try_from(self.render(value)?).map_err(hyper::http::Error::from)?;
             request.headers_mut().insert(name, value);
         }
         Ok(request)
+    }
+
+    /// The path of a request. A placeholder at its beginning is a whole path or URL, as the header
+    /// `Location` has.
+    fn path(&self, template: &Template) -> Result<String, Mistake> {
+        let is_first = Cell::new(template.text().starts_with('{'));
+        template.try_render(|name| {
+            let text = self.text(name)?;
+            if !is_first.replace(false) {
+                return Ok(encoded(&text));
+            }
+
+            let url = Uri::try_from(text).map_err(hyper::http::Error::from)?;
+            Ok(url.path_and_query().map_or("/", |path| path.as_str()).to_owned())
+        })
     }
 
     /// The content type and the text of the body, if there is one.
@@ -114,6 +135,8 @@ impl Placeholders<'_> {
     fn value(&self, name: &str) -> Result<Value, Mistake> {
         if let Some(field) = self.fields.get(name) {
             Ok(field.clone())
+        } else if self.layout.system().client().saved_names().any(|saved| saved == name) {
+            self.memory.value(name).ok_or_else(|| Mistake::Unsaved(name.to_owned()))
         } else if name == UUID {
             Ok(self.uuid.as_str().into())
         } else if let Some(parameter) = self.layout.scenario().topology().parameter(name) {

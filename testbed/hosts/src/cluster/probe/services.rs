@@ -8,7 +8,7 @@ use testbed::spec::system::{Builtin, Included, Role, Serves};
 use testbed::workload::protocol::{self, NO_SUCH_KEY};
 use tokio::time::{sleep, timeout};
 
-use super::{Prober, READY_TIMEOUT, REQUEST_RETRY_MAX, RETRY_AFTER, Setup, rounds};
+use super::{Prober, READY_TIMEOUT, REQUEST_RETRY_MAX, RETRY_AFTER, Setup, service_rounds};
 use crate::client::{NoAnswer, ask_once, http_address};
 use crate::error::{Error, NotYet, unusable};
 
@@ -20,11 +20,10 @@ impl Prober<'_> {
             self.set_up(self.layout.services().filter(|host| !is_late(host))).await?;
         }
 
-        let services = self.layout.scenario().topology().scope().all_services();
-        for round in rounds(services, |service, other| service.dependencies().contains(&other.name))
-        {
+        for round in service_rounds(self.layout.scenario().topology().scope()) {
             for service in &round {
-                if setup != Setup::Done {
+                self.wait_for_dependencies(service).await?;
+                if setup < Setup::Done {
                     self.set_up(service.hosts.iter().copied().filter(is_late)).await?;
                 }
                 match service.included() {
@@ -32,10 +31,16 @@ impl Prober<'_> {
                     None => self.start_all(&service.hosts)?,
                 }
             }
+            self.let_open_ports(&round).await;
 
-            for service in &round {
-                self.wait_for_first_start(service).await?;
-                self.initialize(service).await?;
+            for service in round.iter().filter(|service| !service.starts_in_background()) {
+                self.wait_for_first_start(service, setup).await?;
+                if setup != Setup::Started {
+                    self.initialize(service).await?;
+                }
+                for &host in &service.hosts {
+                    self.clients.close(host);
+                }
             }
         }
         Ok(())
@@ -43,11 +48,13 @@ impl Prober<'_> {
 
     /// Waits until a service is ready, and ends its start-up: the nodes and their `setup` may rely
     /// on a service that has answered.
-    async fn wait_for_first_start(self, service: &Part<'_>) -> Result<(), Error> {
+    async fn wait_for_first_start(self, service: &Part<'_>, setup: Setup) -> Result<(), Error> {
         match service.included() {
-            Some(scope) => self.bootstrap(scope).await?,
-            None if service.section.ready.is_none() => return Ok(()),
-            None => {}
+            Some(scope) if setup != Setup::Started => self.bootstrap(scope).await?,
+            None if service.section.ready.is_none() && service.section.image.is_none() => {
+                return Ok(());
+            }
+            _ => {}
         }
         self.wait_for_service(service).await?;
 
@@ -72,6 +79,7 @@ impl Prober<'_> {
     async fn wait_for_service(self, service: &Part<'_>) -> Result<(), Error> {
         match service.included() {
             Some(scope) => self.wait_for_system(scope).await,
+            None if service.section.image.is_some() => self.wait_for_container(service).await,
             None => self.wait_for_probe(service).await,
         }
     }
@@ -79,6 +87,7 @@ impl Prober<'_> {
     /// Waits for all that an included system waits for when it is tested alone.
     async fn wait_for_system(self, scope: Scope<'_>) -> Result<(), Error> {
         self.wait_for_kinds(scope).await?;
+        self.wait_for_containers(&scope.parts()).await?;
 
         let mut hosts = scope.serving();
         if let Some(ready) = &scope.variant.probe.ready {
@@ -114,9 +123,6 @@ impl Prober<'_> {
             let reply = ask_once(self.hosts, first, &sql(&statements), self.start_timeout()).await;
             reply.map_err(|error| failed("schema", error.reason()))?;
         }
-        for &host in &service.hosts {
-            self.clients.close(host);
-        }
 
         if let Some(init) = &service.section.init {
             // It needs a machine with the host names of the file that has the command.
@@ -137,6 +143,8 @@ impl Prober<'_> {
         if let Some(ready) = self.layout.section(host).and_then(|section| section.ready.as_ref()) {
             return self.is_ready(ready, vec![host]).await;
         }
+
+        self.is_healthy(host).await?;
 
         // The `ready` of a system describes a new cluster, and need not hold after a failover.
         let serving = self.layout.scope(host).serving();

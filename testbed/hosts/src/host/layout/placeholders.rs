@@ -105,8 +105,9 @@ impl Layout {
             }
             for part in scope.parts() {
                 define(part.own_name.to_owned(), part.hosts[0]);
-                for alias in &part.section.aliases {
-                    define(alias.get_ref().clone(), part.hosts[0]);
+                let aliases = part.section.aliases.iter().map(|alias| alias.get_ref());
+                for alias in aliases.chain(&part.section.container().hostname) {
+                    define(alias.clone(), part.hosts[0]);
                 }
                 if part.section.nodes.is_some()
                     || part.section.system.is_some()
@@ -118,11 +119,27 @@ impl Layout {
                 }
             }
         }
+
+        // As under Docker, the names of an image stand for all its replicas.
+        let parts = self.scope(at).parts().into_iter();
+        for part in parts.filter(|part| part.section.image.is_some()) {
+            let aliases = part.section.aliases.iter().map(|alias| alias.get_ref().as_str());
+            for name in aliases.chain([part.own_name]) {
+                names.extend(part.hosts[1..].iter().map(|host| (name.to_owned(), self.ip(*host))));
+            }
+        }
         names
     }
 
     /// Replaces the host name in `HOST:PORT`, for a connection that the runner makes itself.
     pub(crate) fn resolve(&self, at: Endpoint, address: &str) -> String {
+        let local =
+            ["localhost:", "127.0.0.1:"].into_iter().find_map(|host| address.strip_prefix(host));
+        let published = local.and_then(|port| self.published_ports().remove(&port.parse().ok()?));
+        if let Some(target) = published.filter(|_| at == Endpoint::Clients) {
+            return target.to_string();
+        }
+
         let resolved = self.known_hosts(at).into_iter().find_map(|(name, ip)| {
             let port = address.strip_prefix(&name)?.strip_prefix(':')?;
             Some(format!("{ip}:{port}"))

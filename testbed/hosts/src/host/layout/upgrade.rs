@@ -35,6 +35,7 @@ impl Layout {
         let before: Vec<_> =
             self.files(host).map(|(_, file)| self.render_own(file, host)).collect();
         self.changed.lock().insert(host, changed.clone());
+        self.renew_container(host)?;
 
         for ((name, template), old) in self.files(host).zip(before) {
             // A server may keep state in its config, so a file stays unless it has to change.

@@ -2,18 +2,22 @@
 //!
 //! Calls that name their file in the same way share a handler.
 
+use nix::errno::Errno;
 use nix::libc::{AT_FDCWD, AT_SYMLINK_NOFOLLOW};
+use syscalls::Sysno;
 
 use super::outside::note_attribute;
 use super::target::{Reference, file_time, resolve};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
+use crate::files::seen_path;
+use crate::identity::UNCHANGED;
 
 pub(in crate::syscall) fn chmod(call: &mut Call, path: Ptr<u8>) -> Handled {
     change(call, AT_FDCWD, path, 0)
 }
 
-pub(in crate::syscall) fn lchown(call: &mut Call, path: Ptr<u8>) -> Handled {
+pub(in crate::syscall) fn lremovexattr(call: &mut Call, path: Ptr<u8>) -> Handled {
     change(call, AT_FDCWD, path, AT_SYMLINK_NOFOLLOW)
 }
 
@@ -35,15 +39,45 @@ pub(in crate::syscall) fn fchmodat2(
     change(call, directory, path, flags)
 }
 
+pub(in crate::syscall) fn chown(call: &mut Call, path: Ptr<u8>, user: u32, group: u32) -> Handled {
+    fchownat(call, AT_FDCWD, path, user, group, 0)
+}
+
+pub(in crate::syscall) fn lchown(call: &mut Call, path: Ptr<u8>, user: u32, group: u32) -> Handled {
+    fchownat(call, AT_FDCWD, path, user, group, AT_SYMLINK_NOFOLLOW)
+}
+
+pub(in crate::syscall) fn fchown(call: &mut Call, fd: Fd, user: u32, group: u32) -> Handled {
+    fchownat(call, fd, Ptr::NULL, user, group, 0)
+}
+
 pub(in crate::syscall) fn fchownat(
     call: &mut Call,
     directory: Fd,
     path: Ptr<u8>,
-    _user: u32,
-    _group: u32,
+    user: u32,
+    group: u32,
     flags: i32,
 ) -> Handled {
-    change(call, directory, path, flags)
+    let Some(caller) = call.credentials().cloned() else {
+        return change(call, directory, path, flags);
+    };
+
+    // The kernel knows none of these ids. It says why a file is missing, or finds one in `/proc`.
+    let Some(target) = Reference::read(call, directory, path, flags)?.target(call) else {
+        if path.is_null() {
+            return Err(Errno::EBADF.into());
+        }
+        let same = UNCHANGED.into();
+        let arguments = [directory as u64, path.address, same, same, flags as u64];
+        return call.perform_as(Sysno::fchownat, &arguments).map(Outcome::Return);
+    };
+
+    let owner = caller.chown(target.info.inode.owner, user, group)?;
+    let now = file_time(call);
+    call.cluster.files.set_owner(target.info, &seen_path(&target.file), owner);
+    call.cluster.files.update(target.info, |inode| inode.times.changed = now);
+    Ok(Outcome::Return(0))
 }
 
 /// Also `lsetxattr`, since a symbolic link cannot have attributes of the user.

@@ -12,7 +12,7 @@ use super::{hermetic, outside, overlay};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::disk::{Cache, DiskFailure, NameChange, Outside, RemovedFile, SyncKind};
-use crate::files::{Place, origin_of_new, seen_path};
+use crate::files::{Place, seen_path};
 use crate::inodes::{FileId, Origin, Times};
 use crate::sys;
 
@@ -117,7 +117,11 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     let metadata = file.metadata()?;
     let path = seen_path(file);
     let times = Times::all(file_time(call));
-    let info = call.cluster.files.add(FileId::of(&metadata), &path, origin_of_new(&path), times);
+    let origin = call.cluster.files.origin_of_new(&path);
+    let info = call.cluster.files.add(FileId::of(&metadata), &path, origin, times);
+    if let Some(owner) = call.credentials().map(|caller| caller.owner()) {
+        call.cluster.files.set_owner(info, &path, owner);
+    }
     with_disk(call, info.machine, |cache| {
         cache.after_metadata_change(info.inode.serial, SyncKind::Data)
     });
@@ -130,6 +134,22 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
         outside::note_temporary(call, &path, &metadata);
     }
     Ok(())
+}
+
+/// Gives the file of a Unix socket to the caller, who has just bound it.
+pub(in crate::syscall) fn note_bound(call: &mut Call, path: &Path) {
+    let Some(owner) = call.credentials().map(|caller| caller.owner()) else { return };
+    let here = std::fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
+
+    // A removed file may have had the same id.
+    if let Some(file) = resolve(call, &here.join(path), 0)
+        && let Ok(metadata) = file.metadata()
+    {
+        let (path, times) = (seen_path(&file), Times::all(file_time(call)));
+        let files = &mut call.cluster.files;
+        let info = files.add(FileId::of(&metadata), &path, files.origin_of_new(&path), times);
+        files.set_owner(info, &path, owner);
+    }
 }
 
 fn create(call: &mut Call, path: &Path) -> Handled {
@@ -204,6 +224,7 @@ pub(in crate::syscall) fn linkat(
         let metadata = file.metadata()?;
         outside::note(call, &name.path, &metadata, Outside::note_created);
         if let Some(info) = call.cluster.files.find(FileId::of(&metadata), metadata.nlink() - 1) {
+            call.cluster.files.note_new_name(info, None, &name.path);
             note_links(call, &Target { file, metadata, info });
         }
     }
@@ -282,6 +303,8 @@ pub(in crate::syscall) fn renameat2(
     outside::note(call, &old.path, &moved.metadata, |outside, old| {
         outside.note_renamed(old, &new.path)
     });
+
+    call.cluster.files.note_new_name(moved.info, Some(&old.path), &new.path);
 
     // Each disk has its own table of files.
     if moved.info.machine != new.machine() {

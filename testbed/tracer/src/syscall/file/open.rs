@@ -78,6 +78,15 @@ pub(in crate::syscall) fn openat(
         hermetic::check_process(call, &path)?;
     }
 
+    // Scripts in images write to the log through process 1, which is our own here.
+    let is_log = ["/proc/1/fd/1", "/proc/1/fd/2"].iter().any(|log| path == Path::new(log));
+    if is_log && call.credentials().is_some() {
+        let command =
+            if request.has(libc::O_CLOEXEC) { libc::F_DUPFD_CLOEXEC } else { libc::F_DUPFD };
+        let arguments = [libc::STDERR_FILENO as u64, command as u64, 0];
+        return Ok(Outcome::Return(call.perform_as(Sysno::fcntl, &arguments)?));
+    }
+
     call.tracee.has_terminal |= path.ends_with("ptmx");
 
     let only_reads_file = flags & (libc::O_ACCMODE | libc::O_DIRECTORY) == 0;

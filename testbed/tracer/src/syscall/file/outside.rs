@@ -64,9 +64,8 @@ pub(super) fn note_temporary(call: &Call, path: &Path, file: &Metadata) {
 pub(super) fn note_read(call: &Call, file: &File) {
     let path = seen_path(file);
     let files = &call.cluster.files;
-    if files.is_in_a_disk(&path) && files.place(&path).is_none() {
-        with_outside(call, call.tracee.machine, |outside| outside.note_read(path));
-    }
+    let is_exempt = files.is_in_a_disk(&path) && files.place(&path).is_none();
+    with_outside(call, call.tracee.machine, |outside| outside.note_read(path, is_exempt));
 }
 
 /// No disk follows extended attributes. Only those of the user can hold a program's data.

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use bytemuck::{Pod, Zeroable};
 use nix::libc::{self, AT_FDCWD};
+use root::Owner;
 use rustix::fs::{major, makedev, minor};
 
 use super::target::{Reference, file_time};
@@ -12,14 +13,12 @@ use crate::abi::{Fd, Ptr, SECOND};
 use crate::call::{Call, Handled, Outcome};
 use crate::disk::{DiskFailure, PAGE};
 use crate::files::seen_path;
+use crate::identity::ONLY_USER;
 use crate::inodes::{FileId, Origin, Times};
 
 /// Pages of every file system. Three quarters of them are free, and as many inodes.
 const PAGES: u64 = (256 << 30) / PAGE;
 const FREE: u64 = PAGES / 4 * 3;
-
-/// The user and the group of every file. The real ones depend on who has started the run.
-const OWNER: [u32; 2] = [root::USER_ID; 2];
 
 /// Bytes of the unit of `st_blocks`.
 const BLOCK: u64 = 512;
@@ -110,8 +109,8 @@ struct Status {
 }
 
 impl Status {
-    /// Replaces the kernel's values, and returns the times of the file.
-    fn make_repeatable(&mut self, call: &mut Call, file: &Reference) -> Times {
+    /// Replaces the kernel's values, and returns the owner and the times of the file.
+    fn make_repeatable(&mut self, call: &mut Call, file: &Reference) -> (Owner, Times) {
         let info = call.cluster.files.find(self.id, self.links).unwrap_or_else(|| {
             let path = file.open(call).map(|file| seen_path(&file)).unwrap_or_default();
             call.cluster.files.add_existing(self.id, &path)
@@ -126,7 +125,13 @@ impl Status {
                 self.links = 1;
             }
         }
-        info.inode.times
+
+        let owner = match call.credentials() {
+            None => ONLY_USER,
+            Some(caller) if info.inode.origin == Origin::Kernel => caller.owner(),
+            Some(_) => info.inode.owner,
+        };
+        (owner, info.inode.times)
     }
 
     /// The real number depends on when the kernel allocates.
@@ -160,13 +165,13 @@ pub(in crate::syscall) fn newfstatat(
     let real = call.read(buffer)?;
     let id = FileId { device: real.device, inode: real.inode };
     let mut status = Status { id, mode: real.mode, links: real.links, size: real.size };
-    let times = status.make_repeatable(call, &file);
+    let (owner, times) = status.make_repeatable(call, &file);
 
     let seen = Stat {
         device: status.id.device,
         inode: status.id.inode,
         links: status.links,
-        owner: OWNER,
+        owner: [owner.user, owner.group],
         size: status.size,
         block_size: PAGE,
         blocks: status.blocks(),
@@ -193,7 +198,7 @@ pub(in crate::syscall) fn statx(
     let real = call.read(buffer)?;
     let id = FileId { device: makedev(real.device_major, real.device_minor), inode: real.inode };
     let mut status = Status { id, mode: real.mode, links: real.links.into(), size: real.size };
-    let times = status.make_repeatable(call, &file);
+    let (owner, times) = status.make_repeatable(call, &file);
 
     let seen = Statx {
         mask: libc::STATX_BASIC_STATS | libc::STATX_BTIME,
@@ -201,7 +206,7 @@ pub(in crate::syscall) fn statx(
         device_minor: minor(status.id.device),
         inode: status.id.inode,
         links: status.links as u32,
-        owner: OWNER,
+        owner: [owner.user, owner.group],
         size: status.size,
         block_size: PAGE as u32,
         blocks: status.blocks(),

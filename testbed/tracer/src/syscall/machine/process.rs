@@ -4,13 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::libc;
-use root::TEMPORARY;
+use root::{Owner, TEMPORARY};
 
 use super::net;
 use crate::abi::{Fd, MILLISECOND, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::config::Machine;
 use crate::files::number_of;
+use crate::identity::{Credentials, ONLY_USER};
 use crate::inodes::FileId;
 
 /// Pages that a process has mapped, and has in memory.
@@ -120,7 +121,8 @@ pub(super) fn content(call: &mut Call, name: &str, path: &[&str]) -> Option<Stri
             let real =
                 real().or_else(|| Some(with_id(&fs::read_to_string(real_path).ok()?, id)))?;
             let machine = &call.cluster.machines[call.tracee.machine];
-            real.lines().map(|line| fixed_status(line, machine, state) + "\n").collect()
+            let user = machine.credentials.get(&id).map_or(ONLY_USER, Credentials::owner);
+            real.lines().map(|line| fixed_status(line, machine, state, user) + "\n").collect()
         }
         _ => return None,
     })
@@ -171,14 +173,15 @@ fn with_id(status: &str, id: i32) -> String {
 }
 
 /// A line of `/proc/PID/status` without figures that depend on the real machine.
-fn fixed_status(line: &str, machine: &Machine, state: &str) -> String {
+fn fixed_status(line: &str, machine: &Machine, state: &str, user: Owner) -> String {
     let (name, real) = line.split_once(":\t").unwrap_or((line, ""));
     let value = match name {
         "VmRSS" | "VmHWM" | "RssAnon" => &format!("{} kB", RESIDENT_PAGES * 4),
         "VmSize" | "VmPeak" => &format!("{} kB", MAPPED_PAGES * 4),
         _ if real.ends_with(" kB") => "0 kB",
         "State" => state,
-        "Uid" | "Gid" => &format!("{0}\t{0}\t{0}\t{0}", root::USER_ID),
+        "Uid" => &format!("{0}\t{0}\t{0}\t{0}", user.user),
+        "Gid" => &format!("{0}\t{0}\t{0}\t{0}", user.group),
         "SigQ" => "0/0",
         "Groups" => "",
         "FDSize" => "1024",

@@ -225,7 +225,12 @@ pub(in crate::syscall) fn getsockopt(
     value: Ptr<u8>,
     length: Ptr<u32>,
 ) -> Handled {
-    let Some(socket) = call.inet_socket(fd) else { return Ok(Outcome::Pass) };
+    let Some(socket) = call.inet_socket(fd) else {
+        if (level, name) == (SOL_SOCKET, libc::SO_PEERCRED) && call.machine().has_image() {
+            return super::unix::peer_credentials(call, Ptr::new(value.address));
+        }
+        return Ok(Outcome::Pass);
+    };
     if !has_level(call.network(), socket, level) {
         return Err(Errno::EOPNOTSUPP.into());
     }

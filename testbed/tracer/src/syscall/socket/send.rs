@@ -232,8 +232,10 @@ fn send_datagram(
     };
     let fields = control::fields_to_send(network.options(socket), to.ip(), &message.controls)?;
 
-    if to == dns::SERVER {
-        call.tracee.looked_up.extend(dns::queried_name(bytes));
+    let send = |call: &mut Call| Ok(call.network().send_with(socket, bytes, Some(to), fields)?);
+    if to == call.machine().dns().into() {
+        dns::serve(call, socket, bytes, send)
+    } else {
+        send(call)
     }
-    Ok(call.network().send_with(socket, bytes, Some(to), fields)?)
 }

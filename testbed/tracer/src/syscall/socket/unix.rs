@@ -8,11 +8,13 @@ use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
 use nix::libc;
+use root::Owner;
 
 use super::address::Address;
-use crate::abi::Fd;
-use crate::call::{Call, Failure, unsupported};
+use crate::abi::{Fd, Ptr};
+use crate::call::{Call, Failure, Handled, Outcome, unsupported};
 use crate::sys;
+use crate::syscall::file::note_bound;
 use crate::tracee::descriptor::Description;
 
 /// Where the C library looks for services of names and users. It works without them.
@@ -34,7 +36,22 @@ pub(super) fn check_open(call: &mut Call) -> Result<(), Failure> {
 pub(super) fn bind(call: &mut Call, address: &Address) -> Result<(), Failure> {
     check_network(call, address)?;
     call.perform()?;
+    if let Address::Path(path) = address {
+        note_bound(call, path);
+    }
     Ok(())
+}
+
+/// Answers `SO_PEERCRED` with the user that the peer has in its image.
+pub(super) fn peer_credentials(call: &mut Call, value: Ptr<[u32; 3]>) -> Handled {
+    call.perform()?;
+
+    let [process, ..] = call.read(value)?;
+    if let Some(peer) = call.machine().credentials.get(&process.cast_signed()) {
+        let Owner { user, group } = peer.owner();
+        call.write(value, [process, user, group])?;
+    }
+    Ok(Outcome::Return(0))
 }
 
 /// Checks the address of a `connect` or a send.

@@ -13,6 +13,7 @@ use crate::problem::{Located, Problem, Span, contradiction, out_of_range};
 use crate::spec::scenario::{CountUnit, Scenario, Transport, file};
 use crate::spec::system::{Builtin, Client, text};
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::Judged;
 use crate::workload::load::{FACTOR_MAX, Load, LoadChange};
 use crate::workload::settings::{
     CONVERGENCE, ClientCapabilities, Levels, Mix, PACE_MAX, Setting, USUAL_RECOVERY, Values,
@@ -85,6 +86,11 @@ pub(super) fn read(
         workload.min_duration = None;
         workload.stated_min_ok = Some(workload.stated_min_ok.unwrap_or(1).min(1));
         workload.timeout = command.timeout.or(workload.timeout);
+
+        // A saved failure without the field is from a version that has judged throughout.
+        let default =
+            if scenario.origin.is_some() { Judged::Throughout } else { Judged::default() };
+        workload.judge = command.judge.or(workload.judge).or(Some(default));
         return Ok(workload);
     }
 
@@ -222,6 +228,7 @@ fn refuse_other_settings(
         ),
         ("load", take_unless(kind.command().is_none(), &mut written.load)),
         ("timeout", take_unless(kind.command().is_some(), &mut written.timeout)),
+        ("judge", take_unless(kind.command().is_some(), &mut written.judge)),
         ("values", take_unless(has_values, &mut written.values)),
         ("convergence", take_unless(kind.is_eventual(), &mut written.convergence)),
     ];
@@ -297,6 +304,7 @@ fn settings(
         load: written.load.as_ref().map_or(Ok(Load::default()), load)?,
         deadline,
         timeout: time_in(&written.timeout, "timeout", MILLISECOND..=Duration::MAX)?,
+        judge: written.judge.as_ref().map(|judge| *judge.get_ref()),
 
         stated_min_ok: written.min_ok.as_ref().map(|least| *least.get_ref()),
         convergence: time_in(&written.convergence, "convergence", Duration::ZERO..=HOUR)?
@@ -467,6 +475,7 @@ impl WorkloadSettings {
             load: Load::default(),
             deadline: Duration::from_secs(2),
             timeout: None,
+            judge: None,
             stated_min_ok: Some(0),
             convergence: CONVERGENCE,
             recovery_timeout: None,

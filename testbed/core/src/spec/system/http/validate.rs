@@ -26,7 +26,19 @@ pub(in crate::spec::system) fn check(system: &Description, of_node: &[String]) -
         return Err(contradiction(&system.client, "statuses", why));
     }
 
-    let common = [&[UUID.to_owned()], of_node].concat();
+    let mut common = [&[UUID.to_owned()], of_node].concat();
+    if let Some(name) = client.saved_names().find(|name| common.contains(name)) {
+        let why = format!("would hide the placeholder {{{name}}}; choose another name");
+        return Err(contradiction(&system.client, "save", why));
+    }
+    common.extend(client.saved_names().cloned());
+
+    for step in client.setup.iter().chain(&client.login) {
+        shape(step).map_err(|problem| (system.client.span(), problem))?;
+        for template in step.templates() {
+            template.check_with_suffixes(&common, &[AS_TEXT, AS_BASE64])?;
+        }
+    }
     for header in client.headers.values() {
         header.check_with_suffixes(&common, &[AS_TEXT, AS_BASE64])?;
     }
@@ -56,8 +68,9 @@ fn shape(route: &Route) -> Result<(), Problem> {
         || route.method.is_some() != route.path.is_some()
     {
         "a request needs exactly one of get, post, put, patch and delete, or else method and path"
-    } else if !route.request_line().1.text().starts_with('/') {
-        "a path begins with /; the host and the port belong in `address` of [client]"
+    } else if !route.request_line().1.text().starts_with(['/', '{']) {
+        "a path begins with / or with a saved path; the host and the port belong in `address` of \
+         [client]"
     } else if bodies.iter().filter(|is_given| **is_given).count() > 1 {
         "a request has only one of json, form and body; remove the others"
     } else if route.otherwise.is_some() && route.expect.is_none() {

@@ -15,6 +15,10 @@ pub(super) fn check(system: &Description) -> Located<()> {
         service(system, name, section)?;
     }
 
+    for (name, section) in system.kinds.iter().chain(system.services.iter()) {
+        image(system, name, section)?;
+    }
+
     if let Some(kind) = &system.client().kind {
         let kind = Spanned::new(system.client.span(), kind.clone());
         among(&kind, "kind", system.kinds.names().collect())?;
@@ -44,7 +48,8 @@ fn aliases(system: &Description) -> Located<()> {
             return Err(out_of_range(alias, "the alias", "letters, digits and -_."));
         }
         if taken.contains(&text) {
-            return invalid(alias.span(), format!("the name {text} is in use; choose another"));
+            let why = format!("the host name {text} would lead to two parts; choose another alias");
+            return invalid(alias.span(), why);
         }
         taken.push(text);
     }
@@ -63,6 +68,33 @@ fn size(section: &PartSection, max: u16) -> Located<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// The fields that say what a part runs. An image is only the place for a command that is stated.
+fn own_sources(section: &PartSection) -> [(&'static str, bool); 3] {
+    [
+        ("run", section.run.is_some()),
+        ("process", !section.process.is_empty()),
+        ("image", section.image.is_some() && section.commands().next().is_none()),
+    ]
+}
+
+/// Checks the fields that need an image.
+fn image(system: &Description, name: &Spanned<String>, section: &PartSection) -> Located<()> {
+    let given = first_given(&[("container", section.container.is_some()), ("job", section.job)]);
+    if let Some(field) = given.filter(|_| section.image.is_none()) {
+        return Err(contradiction(name, field, "needs `image`; add that, or remove it"));
+    }
+    if section.container().tmpfs.iter().any(|dir| dir.is_relative() || dir.parent().is_none()) {
+        return Err(contradiction(name, "tmpfs", "needs absolute paths below /"));
+    }
+
+    // Services start before all nodes.
+    let is_kind = system.kinds.get(name.get_ref()).is_some();
+    let earlier = system.services.entries().chain(system.kinds.entries().filter(|_| is_kind));
+    let images =
+        Vec::from_iter(earlier.filter(|(_, other)| other.image.is_some()).map(|(name, _)| name));
+    section.after.iter().try_for_each(|other| among(other, "after", images.clone()))
 }
 
 fn kind(system: &Description, name: &Spanned<String>, kind: &PartSection) -> Located<()> {
@@ -89,9 +121,9 @@ fn kind(system: &Description, name: &Spanned<String>, kind: &PartSection) -> Loc
         return Err(contradiction(name, field, why));
     }
 
-    if kind.run.is_none() == kind.process.is_empty() {
-        let given = [("run", kind.run.is_some()), ("process", !kind.process.is_empty())];
-        return Err((name.span(), Problem::exactly_one("a kind", &given, "run, process")));
+    let sources = own_sources(kind);
+    if sources.iter().filter(|(_, is_given)| *is_given).count() != 1 {
+        return Err((name.span(), Problem::exactly_one("a kind", &sources, "run, process, image")));
     }
     for other in kind.depends_on.iter().flatten() {
         among(other, "depends_on", system.services.names().chain(system.kinds.names()).collect())?;
@@ -100,19 +132,16 @@ fn kind(system: &Description, name: &Spanned<String>, kind: &PartSection) -> Loc
 }
 
 fn service(system: &Description, name: &Spanned<String>, service: &PartSection) -> Located<()> {
-    let sources = [
-        ("system", service.system.is_some()),
-        ("run", service.run.is_some()),
-        ("process", !service.process.is_empty()),
-    ];
+    let sources = [&[("system", service.system.is_some())], &own_sources(service)[..]].concat();
     let count = sources.iter().filter(|(_, is_given)| *is_given).count();
     if count > 1 || (count == 0 && system.docker.is_none()) {
-        let problem = Problem::exactly_one("a service", &sources, "system, run, process");
+        let problem = Problem::exactly_one("a service", &sources, "system, run, process, image");
         return Err((name.span(), problem));
     }
 
     if service.system.is_some() {
         if let Some(field) = first_given(&[
+            ("restart", service.restart.is_some()),
             ("setup", service.setup.is_some()),
             ("ready", service.ready.is_some()),
             ("files", !service.files.is_empty()),
@@ -125,7 +154,7 @@ fn service(system: &Description, name: &Spanned<String>, service: &PartSection) 
         ("schema", service.schema.is_some()),
     ]) {
         return Err(contradiction(name, field, "needs a service with `system`; remove it"));
-    } else if service.init.is_some() && service.ready.is_none() {
+    } else if service.init.is_some() && service.ready.is_none() && service.image.is_none() {
         return Err(contradiction(name, "init", "runs once the service answers; add `ready`"));
     }
 

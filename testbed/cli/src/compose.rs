@@ -1,0 +1,113 @@
+//! A Compose file as a system. `docs/images.md` is the reference.
+//!
+//! ```text
+//! compose.yaml ── compose config ──► project ──► the text of a system file ──► System
+//!              └─ compose build ───► images
+//! ```
+//!
+//! Compose itself resolves variables, anchors, includes and paths, and builds. The rest of the test
+//! bed knows only the system file, which the directory of a run keeps.
+//!
+//! | file | content |
+//! |---|---|
+//! | `tool.rs` | the program Compose |
+//! | `project.rs` | what it prints, in the spellings of its versions |
+//! | `fields.rs` | which fields are obeyed, which do not matter, and which are refused |
+//! | `convert.rs` | the system file |
+
+mod convert;
+mod fields;
+mod project;
+mod tool;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use parking_lot::Mutex;
+use testbed::error::Error;
+use testbed::secrets;
+use testbed::spec::system::{System, SystemError};
+
+use self::project::Project;
+use self::tool::Compose;
+
+/// The key of our settings, at the top of a file and in a service.
+const EXTENSION: &str = "x-splitbrain";
+
+/// Why a Compose file cannot be tested. The text follows its name.
+#[derive(Debug, thiserror::Error)]
+enum ComposeError {
+    #[error("cannot read it: {0}; correct the path")]
+    Unreadable(std::io::Error),
+    #[error("nothing can read it; install Docker Compose")]
+    NoTool,
+    #[error("`{command}` fails; correct that first:{output}")]
+    Tool { command: String, output: String },
+    #[error("{0}; correct that field")]
+    Invalid(String),
+    #[error("it has no service that would start; add one, or set COMPOSE_PROFILES")]
+    NoService,
+    #[error(
+        "{service} has {what}, which a run cannot obey; remove it, or if it does not matter, add \
+         `{EXTENSION}: {{ ignore: [{ignored}] }}` to the service"
+    )]
+    Refused { service: String, what: String, ignored: String },
+}
+
+/// Whether the value of `--system` names a Compose file.
+pub(crate) fn is_file(name: &str) -> bool {
+    Path::new(name).extension().is_some_and(|end| end == "yaml" || end == "yml")
+}
+
+/// Reads a Compose file, and builds its images, unless this process has done so.
+pub(crate) fn system(file: &str) -> Result<System, Error> {
+    static TEXTS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+    let in_file = |why: &dyn std::fmt::Display| Error::Usage(format!("{file}: {why}"));
+    let path = std::path::absolute(file).map_err(|error| in_file(&error))?;
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+
+    // The lines of the generated text would mean nothing to the user.
+    let parse = |text: &str| {
+        System::parse_in(path.parent(), &name, file, text).map_err(|error| match error {
+            SystemError::Line(error) => in_file(&error.problem),
+            other => other.into(),
+        })
+    };
+
+    let mut texts = TEXTS.lock();
+    if let Some(text) = texts.get(file) {
+        return parse(text);
+    }
+
+    let compose = Compose::find(&path).map_err(|error| in_file(&error))?;
+    let project = compose.config().map_err(|error| in_file(&error))?;
+    note_secrets(&project);
+
+    let text = convert::system_file(&project).map_err(|error| in_file(&error))?;
+    let system = parse(&text)?;
+    compose.build(&project).map_err(|error| in_file(&error))?;
+
+    texts.insert(file.to_owned(), text);
+    Ok(system)
+}
+
+/// Keeps the passwords of `.env` and of the services, and all `secrets`, out of all output.
+fn note_secrets(project: &Project) {
+    let variables = project.services.values().flat_map(|service| &service.environment);
+    let stated = variables.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+
+    // A service often has its own name as its password, and all output needs that name.
+    let names = Vec::from_iter(project.services.keys().map(Path::new).chain([&*project.dir]));
+    secrets::note(stated, &names);
+
+    // A replay finds a secret from a variable in that variable again.
+    let declared = project.secrets.iter().filter_map(|(name, source)| {
+        let (name, value) = match &source.environment {
+            Some(variable) => (variable.clone(), std::env::var(variable).ok()?),
+            None => (name.to_uppercase(), std::fs::read_to_string(source.file.as_ref()?).ok()?),
+        };
+        Some((name, value.trim_end().to_owned()))
+    });
+    secrets::note_declared(declared, &names);
+}

@@ -1,0 +1,121 @@
+//! Runs the program Compose.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use checker::text::{printable, quoted};
+use serde_json::Value;
+use testbed::run::redaction::masked;
+
+use super::project::Project;
+use super::{ComposeError, EXTENSION};
+
+/// The ways to call it, the usual one first.
+const PROGRAMS: [&[&str]; 3] =
+    [&["docker", "compose"], &["docker-compose"], &["podman", "compose"]];
+
+/// Number of the last lines of its output that an error shows.
+const LINES_SHOWN: usize = 15;
+
+/// Compose with one file.
+pub(super) struct Compose<'a> {
+    program: &'static [&'static str],
+    file: &'a Path,
+    /// The text of that file.
+    text: String,
+}
+
+impl<'a> Compose<'a> {
+    pub(super) fn find(file: &'a Path) -> Result<Self, ComposeError> {
+        let text = std::fs::read_to_string(file).map_err(ComposeError::Unreadable)?;
+
+        // A plain `docker compose up` would read it.
+        let overrides = ["override.yaml", "override.yml"].map(|end| file.with_extension(end));
+        for skipped in overrides.iter().filter(|path| path.exists()) {
+            let name = skipped.file_name().unwrap_or_default().display();
+            eprintln!(
+                "warning: {name} is not read; to test both, name them in `include` of a file"
+            );
+        }
+
+        let works = |program: &&[&str]| {
+            let version = Command::new(program[0]).args(&program[1..]).arg("version").output();
+            version.is_ok_and(|output| output.status.success())
+        };
+        let program = PROGRAMS.into_iter().find(works).ok_or(ComposeError::NoTool)?;
+        Ok(Self { program, file, text })
+    }
+
+    /// The file as Compose understands it.
+    pub(super) fn config(&self) -> Result<Project, ComposeError> {
+        let invalid = |error: serde_norway::Error| ComposeError::Invalid(error.to_string());
+        let mut config =
+            unescaped(serde_norway::from_str(&self.run(&["config"])?).map_err(invalid)?);
+
+        // Version 1 leaves out the extensions at the top.
+        if let Some(fields) =
+            config.as_object_mut().filter(|fields| !fields.contains_key(EXTENSION))
+        {
+            let written: Value = serde_norway::from_str(&self.text).unwrap_or_default();
+            fields.extend(written.get(EXTENSION).map(|own| (EXTENSION.to_owned(), own.clone())));
+        }
+        Project::new(config, self.file.parent().unwrap_or(self.file))
+    }
+
+    /// Builds the images that have a `build`, so that a run tests the present code.
+    pub(super) fn build(&self, project: &Project) -> Result<(), ComposeError> {
+        let built = project.services.iter().filter(|(_, service)| service.build.is_some());
+        let mut names = Vec::from_iter(built.map(|(name, _)| name.as_str()));
+
+        // Several builds of one name would race for it.
+        names.sort_by_key(|name| project.image_of(name));
+        names.dedup_by_key(|name| project.image_of(name));
+
+        if !names.is_empty() {
+            eprintln!("building {}", names.join(", "));
+            self.run(&[&["build"], &names[..]].concat())?;
+        }
+        Ok(())
+    }
+
+    /// Returns what a subcommand prints.
+    fn run(&self, arguments: &[&str]) -> Result<String, ComposeError> {
+        let file = self.file.to_string_lossy();
+        let words = [self.program, &["-f", &file], arguments].concat();
+        let failed = |output: String| {
+            let lines = Vec::from_iter(output.lines().filter(|line| !line.trim().is_empty()));
+            let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].iter();
+            let output = String::from_iter(last.map(|line| format!("\n| {}", printable(line))));
+            let command = Vec::from_iter(words.iter().map(|word| quoted(word))).join(" ");
+            ComposeError::Tool { command, output: masked(&output) }
+        };
+
+        let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
+        let output = output.map_err(|error| failed(error.to_string()))?;
+        let [stdout, stderr] = [&output.stdout, &output.stderr]
+            .map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        if !output.status.success() {
+            return Err(failed(stdout + &stderr));
+        }
+
+        // An unset variable becomes an empty text, and Compose only warns of that.
+        for warning in
+            stderr.lines().filter(|line| arguments == ["config"] && line.contains("variable"))
+        {
+            eprintln!("warning: Compose says: {}", printable(warning));
+        }
+        Ok(stdout)
+    }
+}
+
+/// Compose prints a file that it could read again, with each `$` doubled.
+fn unescaped(value: Value) -> Value {
+    match value {
+        Value::String(text) => text.replace("$$", "$").into(),
+        Value::Array(items) => items.into_iter().map(unescaped).collect(),
+        Value::Object(fields) => {
+            fields.into_iter().map(|(name, value)| (name, unescaped(value))).collect()
+        }
+        other => other,
+    }
+}

@@ -1,1 +1,0 @@
-create table orders as select 'Ä' as name;

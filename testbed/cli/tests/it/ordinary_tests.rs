@@ -1,0 +1,90 @@
+//! Tests that expect every request to succeed.
+//!
+//! Goal: a system that recovers passes, whatever its tests leave behind, and one that stays broken
+//! fails.
+
+use crate::program::{Ended, Site};
+
+/// Redis behind a proxy. With a flaw, that gives up for ever after one failed connection, or no
+/// longer serves `GET` once a client has gone away before its reply.
+const SYSTEM: &str = r#"
+parameters.flaw = { default = "none", values = ["none", "gives-up", "leaks"] }
+recovery_timeout = "20s"
+services.db.system = "redis-single"
+kinds.web.run = "exec python3 -S proxy.py {flaw}"
+"#;
+
+const PROXY: &str = r#"
+import select, socket, sys, time
+server, has_failed, has_leaked = socket.create_server(("", 6379)), False, False
+while True:
+    with server.accept()[0] as client:
+        try:
+            request = client.recv(999)
+            if sys.argv[1] == "leaks":
+                time.sleep(0.6)
+                has_leaked |= bool(select.select([client], [], [], 0)[0])
+            if has_leaked and b"get" in request:
+                continue
+            if request and not (has_failed and sys.argv[1] == "gives-up"):
+                with socket.create_connection(("db", 6379), 1) as db:
+                    db.sendall(request)
+                    client.sendall(db.recv(999))
+        except OSError:
+            has_failed = True
+"#;
+
+/// Prints the result of each test that its arguments name.
+const TESTS: &str = r#"
+ask() { redis-cli -h web "$@" 2>&1; }
+tidy() { ask set key 1; sleep 1; test "$(ask get key)" = 1; }
+alive() { test "$(ask ping)" = PONG; }
+untidy() { test "$(ask setnx user ann)" = 1 && sleep 1 && test "$(ask del user)" = 1; }
+
+for name in "$@"; do
+    number=$((number + 1))
+    if $name; then echo "ok $number - $name"; else echo "not ok $number - $name"; code=1; fi
+done
+exit $code
+"#;
+
+fn run(flags: &str, tests: &str) -> Ended {
+    let site = Site::new();
+    site.write("system.toml", SYSTEM);
+    site.write("proxy.py", PROXY);
+    site.write("tests.sh", TESTS);
+    site.write("outage.toml", "name = 'outage'\n[[fault]]\nat = '500ms'\nkill = 'db'\nfor = '3s'");
+    site.write("reset.toml", "name = 'reset'\n[[fault]]\nat = '300ms'\nreset = 'clients'");
+
+    let scenario = if flags.contains("leaks") { "reset.toml" } else { "outage.toml" };
+    site.line(&format!("run {scenario} -s system.toml --seed 1 {flags} -- sh tests.sh {tests}"))
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn errors_during_a_fault_count_only_if_the_tests_ask_for_that() {
+    run("", "tidy").assert(0, &["judged after the recovery"]);
+    run("--judge throughout", "tidy").fails(&["exit_code"], &["tidy fails", "judged throughout"]);
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn system_that_does_not_recover_fails() {
+    let ended = run("--set flaw=gives-up", "untidy tidy");
+    ended.fails(&["exit_code"], &["    tidy fails"]);
+    assert!(!ended.text.contains("untidy fails"), "{}", ended.text);
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn what_an_interrupted_test_leaves_behind_is_no_failure() {
+    run("", "untidy tidy").assert(0, &["not judged: untidy"]);
+    run("", "untidy").explains(3, &[]);
+}
+
+/// Regression: the interruptions of the control caused the same leak, so it was excused.
+#[test]
+#[ignore = "long, needs applications"]
+fn server_that_a_lost_client_has_broken_does_not_pass() {
+    run("--set flaw=leaks", "tidy alive").assert(3, &["until the servers are restarted"]);
+}

@@ -1,0 +1,75 @@
+//! `restart`, and the cache of a first start.
+//!
+//! Goal: a supervisor hides no failure that lasts, and a cache changes no verdict.
+
+use crate::program::Site;
+
+/// A store, and a worker that exits whenever it cannot reach that.
+const SYSTEM: &str = r#"
+services.db.system = "redis-single"
+
+[kinds.web]
+run = "exec redis-server --protected-mode no --save ''"
+
+[kinds.worker]
+run = "while test $(redis-cli -h db exists poison) = 0; do sleep 1; done; exit 3"
+restart = "POLICY"
+"#;
+
+const OUTAGE: &str = "name = 'outage'\n[[fault]]\nat = '1s'\nkill = 'db'\nfor = '5s'";
+
+#[test]
+#[ignore = "long, needs applications"]
+fn worker_is_started_again_until_its_policy_or_the_patience_ends() {
+    let site = Site::new();
+    site.write("outage.toml", OUTAGE);
+    let run = |policy: &str, test: &str| {
+        site.write("system.toml", &SYSTEM.replace("POLICY", policy));
+        let words = "run outage.toml -s system.toml --seed 1 -- sh -c".split(' ');
+        site.run(&Vec::from_iter(words.chain([test])))
+    };
+
+    let test = "sleep 2; redis-cli -h web ping";
+    run("always", test).assert(0, &["`restart` has started it"]);
+    run("on-failure", test).assert(0, &[]);
+    run("on-failure:1", test).fails(&["node_stopped"], &[]);
+    run("no", test).fails(&["node_stopped"], &[]);
+
+    let poisons = format!("redis-cli -h db set poison 1; {test}");
+    run("always", &poisons).fails(&["node_stopped"], &["after each restart"]);
+}
+
+#[test]
+#[ignore = "long, needs applications"]
+fn result_of_init_is_cached_by_its_inputs() {
+    let site = Site::new();
+    let describe = |flags: &str| {
+        let system = format!(
+            "kinds.web.run = 'exec redis-server --save \"\"'\n\
+             [services.db]\nrun = 'exec redis-server --protected-mode no --dir {{dir}}/data {flags}'\n\
+             ready.tcp = '{{ip}}:6379'\ninit = 'sh migrate.sh'"
+        );
+        site.write("system.toml", &system);
+    };
+    let migrate_to = |version: &str| {
+        site.write("migrate.sh", &format!("redis-cli -h db set version {version}"));
+        site.write("test.sh", &format!("test \"$(redis-cli -h db get version)\" = {version}"));
+    };
+    let has_migrated = || {
+        let replay = "replay no-faults -s system.toml --seed 1 --calls calls -- sh test.sh";
+        site.line(replay).assert(0, &[]);
+        site.shell("grep migrate.sh calls").code == 0
+    };
+
+    describe("--appendonly yes");
+    for version in ["1", "2"] {
+        migrate_to(version);
+        assert!(!has_migrated());
+    }
+
+    // This store keeps nothing, so a second start would lack the migration.
+    describe("--save \"\"");
+    assert!(has_migrated());
+    site.line("run no-faults -s system.toml --seed 1 -- sh test.sh")
+        .assert(0, &["each run repeats the first start"]);
+}

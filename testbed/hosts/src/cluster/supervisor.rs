@@ -1,0 +1,192 @@
+//! Starts the hosts again that have exited by themselves, as `restart` says, and finds the
+//! hosts that never work again.
+//!
+//! The delays are those of Docker: 100 ms, doubled after each brief run, up to a minute.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use checker::NodeEventKind;
+use checker::text::counted;
+use testbed::cluster::patience::{Wait, backoff};
+use testbed::cluster::{Cluster as _, Endpoint};
+use testbed::run::result::Failure;
+use testbed::spec::system::Restart;
+use tokio::time::{Instant, sleep};
+
+use super::{POLL_INTERVAL, ServerCluster};
+use crate::host::State;
+
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// Time after which a host counts as running well.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+
+/// Shortest pause between two health checks. Each is a new process.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// What the supervisor knows of a host that has exited.
+pub(super) struct Supervised {
+    /// How it has last ended, with the end of its log.
+    last_exit: String,
+    restarts: u32,
+    delay: Duration,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    WaitsUntil(Instant),
+    RunsSince(Instant),
+}
+
+impl ServerCluster {
+    /// Does some work, and supervises the hosts meanwhile.
+    pub(super) async fn supervised<T>(&self, work: impl Future<Output = T>) -> T {
+        if !self.has_supervisor() {
+            return work.await;
+        }
+        tokio::select! {
+            biased;
+            never = self.supervise() => match never {},
+            done = work => done,
+        }
+    }
+
+    fn has_supervisor(&self) -> bool {
+        self.layout.hosts().any(|host| self.layout.restart(host) != Restart::No)
+    }
+
+    async fn supervise(&self) -> Infallible {
+        let mut calm_from = Instant::now() + self.layout.scenario().workload.duration;
+        loop {
+            // A fault may begin or end while the states are read, so both moments count.
+            let faulty_before = self.state().faulty.clone();
+            for (host, state) in self.call(|hosts| hosts.states()).await {
+                if state.restarts && !faulty_before.contains(&host) && !self.is_excused(host) {
+                    self.restart_when_due(host, state).await;
+                    calm_from = calm_from.max(Instant::now() + STABLE_AFTER);
+                }
+            }
+
+            // These looks would be most of the cost of a long wait for an idle system.
+            sleep(backoff(POLL_INTERVAL, calm_from.elapsed() / 4)).await;
+        }
+    }
+
+    /// Whether a fault has ended a host, or has given it a reason to exit. The end of that fault
+    /// then starts it.
+    fn is_excused(&self, host: Endpoint) -> bool {
+        self.state().faulty.contains(&host)
+            || self.disks().is_some_and(|disks| disks.excuses_exit(host))
+    }
+
+    async fn restart_when_due(&self, host: Endpoint, state: State) {
+        if Instant::now() < self.due_time(host, state.ended.unwrap_or_default()) {
+            return;
+        }
+
+        self.layout.note_restart(host);
+        if let Some(known) = self.state().supervised.get_mut(&host) {
+            known.restarts += 1;
+            known.phase = Phase::RunsSince(Instant::now());
+        }
+
+        let began = self.now();
+        let done = self.call(move |hosts| hosts.kill(host).and_then(|()| hosts.start(host))).await;
+        self.fault_log.note(format!("restart: {host}"), began, self.now(), done.as_ref().err());
+        self.note_event(NodeEventKind::other("supervised", [("host", host.to_string().into())]));
+    }
+
+    /// The time at which a host that has exited is to start again.
+    fn due_time(&self, host: Endpoint, how: String) -> Instant {
+        let now = Instant::now();
+        let mut state = self.state();
+        let known = state.supervised.entry(host).or_insert(Supervised {
+            last_exit: String::new(),
+            restarts: 0,
+            delay: DELAY_MIN,
+            phase: Phase::WaitsUntil(now + DELAY_MIN),
+        });
+        known.last_exit = how;
+
+        match known.phase {
+            Phase::WaitsUntil(due) => return due,
+            Phase::RunsSince(start) if now - start >= STABLE_AFTER => known.delay = DELAY_MIN,
+            Phase::RunsSince(_) => known.delay = DELAY_MAX.min(2 * known.delay),
+        }
+        known.phase = Phase::WaitsUntil(now + known.delay);
+        now + known.delay
+    }
+
+    /// Notes that the end of a fault has started a host, as an operator would.
+    pub(super) fn reset_supervision(&self, host: Endpoint) {
+        self.layout.note_new_start(host);
+        if let Some(known) = self.state().supervised.get_mut(&host) {
+            known.delay = DELAY_MIN;
+            known.phase = Phase::RunsSince(Instant::now());
+        }
+    }
+
+    /// Waits until no host keeps failing. A restart must not hide one that never comes back.
+    pub(super) async fn wait_until_stable(&self, wait: &Wait<'_>) -> Result<(), Failure> {
+        while let Some((node, why)) = self.unstable().await.pop_first() {
+            if wait.is_over() {
+                let why = why + "\nit fails after each restart";
+                return Err(Failure::NodeStopped { node, why });
+            }
+            wait.pause(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the health checks of all containers pass.
+    pub(super) async fn wait_until_healthy(&self, wait: &Wait<'_>) -> Result<(), Failure> {
+        let running = self.call(|hosts| hosts.states()).await.into_keys();
+        for host in running.filter(|host| self.layout.has_image(*host) && !self.is_excused(*host)) {
+            while let Err(why) = self.prober().is_healthy(host).await {
+                if wait.is_over() {
+                    let what = format!("until recovery_timeout after the last fault, {why}");
+                    return Err(Failure::Unfinished { what });
+                }
+                wait.pause(CHECK_AGAIN_AFTER).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// The hosts that have recently failed, each with how it has.
+    async fn unstable(&self) -> BTreeMap<Endpoint, String> {
+        let mut unstable = BTreeMap::new();
+        if !self.has_supervisor() {
+            return unstable;
+        }
+
+        for (host, state) in self.call(|hosts| hosts.states()).await {
+            if self.is_excused(host) || !self.layout.has_failed_last(host) {
+                continue;
+            }
+
+            let recent = self.state().supervised.get(&host).and_then(|known| match known.phase {
+                Phase::RunsSince(start) if start.elapsed() >= STABLE_AFTER => None,
+                _ => Some(known.last_exit.clone()),
+            });
+            let present = state.ended.filter(|_| state.restarts);
+            unstable.extend(present.or(recent).map(|how| (host, how)));
+        }
+        unstable
+    }
+
+    /// A sentence about each host that was started again.
+    pub(super) fn notes_on_restarts(&self) -> Vec<String> {
+        let note = |(host, known): (&Endpoint, &Supervised)| {
+            let how = known.last_exit.lines().next().unwrap_or_default();
+            let how = how.split(';').next().unwrap_or(how);
+            let times = counted(known.restarts as usize, "time");
+            format!("{host} has exited by itself ({how}), and `restart` has started it {times}")
+        };
+        self.state().supervised.iter().filter(|(_, known)| known.restarts > 0).map(note).collect()
+    }
+}

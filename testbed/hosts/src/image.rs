@@ -1,0 +1,216 @@
+//! OCI images, unpacked into `~/.cache/splitbrain/images`.
+//!
+//! ```text
+//! DIGEST/files        all layers of an image, flattened
+//! DIGEST/image.json   its settings, and the owners of its files
+//! sources/HASH        the digest of what an engine, a registry or an archive has given
+//! ```
+//!
+//! An image is untrusted input. Its digest is that of its config, which has the hashes of its
+//! layers, and those are verified. So no archive can put other files in the place of an image.
+//!
+//! | file | content |
+//! |---|---|
+//! | `source.rs` | archives, and the programs that fetch an image |
+//! | `archive.rs` | the formats of `docker save` and of OCI |
+//! | `layer.rs` | the files of a layer |
+//! | `user.rs` | the accounts in an image |
+
+mod archive;
+mod layer;
+mod source;
+mod user;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use oci_spec::image::{Arch, Config, Os};
+use parking_lot::Mutex;
+use root::Owners;
+use serde::{Deserialize, Serialize};
+use testbed::paths::Cache;
+use testbed::run::repeat::hash;
+
+use self::archive::Archive;
+use self::layer::Tree;
+use self::source::Source;
+pub(crate) use self::user::Account;
+use crate::error::ImageError;
+
+const FILES: &str = "files";
+const DESCRIPTION: &str = "image.json";
+const SOURCES: &str = "sources";
+const UNFINISHED: &str = "unfinished-";
+
+/// Each build makes a new image. Beyond this number, those go that no run has used for this time.
+const IMAGES_KEPT: usize = 12;
+const UNUSED_AFTER: Duration = Duration::from_hours(1);
+
+/// An image in the cache.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Image {
+    /// The hash of its config, which `docker images` shows as its id.
+    pub(crate) digest: String,
+    pub(crate) config: Config,
+    /// The `test` of its `HEALTHCHECK`, which only Docker's format has.
+    pub(crate) health_test: Vec<String>,
+    pub(crate) owners: Arc<Owners>,
+    /// Its directory in the cache.
+    #[serde(skip)]
+    dir: PathBuf,
+}
+
+impl Image {
+    /// The image of a name, or of a path from `dir`. It is fetched and unpacked if that is still
+    /// necessary. Within one process, a name always stands for the same image.
+    #[expect(clippy::disallowed_methods, reason = "the cache is cleaned by real time")]
+    pub(crate) fn find(name: &str, dir: &Path) -> Result<Arc<Self>, Arc<ImageError>> {
+        type Found = Result<Arc<Image>, Arc<ImageError>>;
+        static KNOWN: Mutex<BTreeMap<(String, PathBuf), Found>> = Mutex::new(BTreeMap::new());
+
+        let load = || Self::load(name, dir).map(Arc::new).map_err(Arc::new);
+        let image = KNOWN.lock().entry((name.into(), dir.into())).or_insert_with(load).clone()?;
+
+        let _ = File::open(&image.dir).and_then(|dir| dir.set_modified(SystemTime::now()));
+        Ok(image)
+    }
+
+    /// The directory with its files.
+    pub(crate) fn files(&self) -> PathBuf {
+        self.dir.join(FILES)
+    }
+
+    /// The path without links at which the image has a file, or would get it.
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
+        layer::resolve(&self.files(), path).unwrap_or_else(|_| path.to_owned())
+    }
+
+    /// Where that file is on the host.
+    pub(crate) fn on_host(&self, path: &Path) -> Option<PathBuf> {
+        let files = self.files();
+        layer::resolve(&files, path).ok().map(|path| layer::within(&files, &path))
+    }
+
+    /// The account of `USER` or `USER:GROUP`, or else that of the image, with further groups.
+    pub(crate) fn account(
+        &self,
+        user: Option<&str>,
+        more: &[String],
+    ) -> Result<Account, ImageError> {
+        let read = |name: &str| {
+            let file = self.on_host(name.as_ref()).and_then(|path| fs::read(path).ok());
+            String::from_utf8_lossy(&file.unwrap_or_default()).into_owned()
+        };
+        let written = user.or(self.config.user().as_deref()).filter(|user| !user.is_empty());
+        Account::find(&read("/etc/passwd"), &read("/etc/group"), written.unwrap_or("0"), more)
+    }
+
+    fn load(name: &str, dir: &Path) -> Result<Self, ImageError> {
+        let cache = Cache::Images.dir().ok_or(ImageError::NoCache)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(cache.join(SOURCES))?;
+        let cache = cache.canonicalize()?;
+
+        let note_of = |source: &Source| cache.join(SOURCES).join(hash(source));
+        let cached = |source: &Source| {
+            Self::open(&cache.join(fs::read_to_string(note_of(source)).ok()?)).ok()
+        };
+        let source = Source::of(name, dir, |source| cached(source).is_some())?;
+        if let Some(image) = cached(&source) {
+            return Ok(image);
+        }
+
+        eprintln!("unpacking the image {name}");
+        make_room(&cache);
+        let work = tempfile::Builder::new().prefix(UNFINISHED).tempdir_in(&cache)?;
+        let archive = Archive::open(&source.export(work.path())?, work.path())?;
+        let image = Self::unpack(&archive, &cache, work.path())?;
+
+        fs::write(note_of(&source), image.dir.file_name().unwrap_or_default().as_encoded_bytes())?;
+        Ok(image)
+    }
+
+    fn open(dir: &Path) -> io::Result<Self> {
+        let image = serde_json::from_slice(&fs::read(dir.join(DESCRIPTION))?)?;
+        Ok(Self { dir: dir.to_owned(), ..image })
+    }
+
+    /// Adds the image of an archive to the cache, unless that has it.
+    fn unpack(archive: &Archive, cache: &Path, work: &Path) -> Result<Self, ImageError> {
+        let content = archive.content()?;
+        let (os, arch) = (content.config.os(), content.config.architecture());
+        if (os, arch) != (&Os::Linux, &Arch::Amd64) {
+            return Err(ImageError::Platform(format!("{os}/{arch}")));
+        }
+
+        let dir = cache.join(&content.hash);
+        if let Ok(image) = Self::open(&dir) {
+            return Ok(image);
+        }
+
+        let draft = work.join("image");
+        let mut tree = Tree::create(draft.join(FILES))?;
+        for layer in &content.layers {
+            archive.read_layer(layer, |bytes| tree.apply(bytes))?;
+        }
+
+        let image = Self {
+            digest: format!("sha256:{}", content.hash),
+            config: content.config.config().clone().unwrap_or_default(),
+            health_test: content.health_test,
+            owners: Arc::new(tree.into_owners()),
+            dir,
+        };
+        fs::write(draft.join(DESCRIPTION), serde_json::to_vec(&image).map_err(io::Error::from)?)?;
+
+        // After a crash of the host, the name must not be there without the files.
+        #[cfg(target_os = "linux")]
+        rustix::fs::syncfs(File::open(&draft)?).map_err(io::Error::from)?;
+
+        // Another process may have unpacked it meanwhile.
+        match fs::rename(&draft, &image.dir) {
+            Ok(()) => Ok(image),
+            Err(error) => Self::open(&image.dir).map_err(|_| error.into()),
+        }
+    }
+}
+
+/// The program and the arguments of a health check, from the `test` of an image or of Compose.
+#[must_use]
+pub fn health_check(test: &[String]) -> Vec<String> {
+    match test {
+        [form, words @ ..] if form == "CMD" => words.to_vec(),
+        [form, words @ ..] if form == "CMD-SHELL" => {
+            vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Removes the images that are out of use, and what an interrupted process has left.
+fn make_room(cache: &Path) {
+    let mut images = Vec::new();
+    for entry in fs::read_dir(cache).into_iter().flatten().flatten() {
+        let used = entry.metadata().and_then(|dir| dir.modified());
+        let age = used.ok().and_then(|used| used.elapsed().ok()).unwrap_or_default();
+
+        let is_unfinished = entry.file_name().as_encoded_bytes().starts_with(UNFINISHED.as_bytes());
+        if is_unfinished && age > UNUSED_AFTER {
+            let _ = fs::remove_dir_all(entry.path());
+        } else if !is_unfinished && entry.path().join(DESCRIPTION).exists() {
+            images.push((age, entry.path()));
+        }
+    }
+
+    images.sort();
+    for (_, dir) in images.iter().skip(IMAGES_KEPT).filter(|(age, _)| *age > UNUSED_AFTER) {
+        // An image that is half removed must not keep its name.
+        let name = dir.file_name().unwrap_or_default().display();
+        let doomed = cache.join(format!("{UNFINISHED}{name}"));
+        let _ = fs::rename(dir, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
+    }
+}
