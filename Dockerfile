@@ -1,8 +1,8 @@
 # Images of the store, the simulator and the test bed. All run as an unprivileged user.
 #
-#   docker build -t splitbrain/kv .                    the program `kv`, with RocksDB
-#   docker build --target soak -t splitbrain/soak .    the simulator, for soaks (docs/soak.md)
-#   docker build --target splitbrain -t splitbrain .   both programs and servers (docs/install.md)
+#   docker build -t localhost/splitbrain/kv .                   the program `kv`, with RocksDB
+#   docker build --target soak -t localhost/splitbrain/soak .   the simulator (docs/soak.md)
+#   docker build --target splitbrain -t splitbrain .            both programs and servers
 #
 # The order of the stages matters. Docker's classic builder runs every stage above the target, so
 # `--target prebuilt` needs no image with a compiler. docker/offline-images.sh relies on that.

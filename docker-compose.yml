@@ -1,6 +1,6 @@
 # ZooKeeper and six nodes: two shards with three members each and a write quorum of two.
 #
-#   docker compose up -d                                          (or docker-compose, from 1.29 on)
+#   docker compose up -d --wait
 #   docker compose exec n1 kv set greeting hello --node n1:7001
 #   curl http://127.0.0.1:8002/kv/greeting
 #
@@ -8,17 +8,15 @@
 #
 # Environment variables, which can also be set in .env:
 #   - KV_ENGINE: the storage engine, fixed at the first start: redb, sled, rocksdb or memory
+#   - THIRD_SHARD: 1 adds three nodes, which form another shard
+#   - KV_IMAGE: the name of the image that is built
 #   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE: alternative images
 #   - BUILD_TARGET: the Dockerfile stage to build
 
 x-node: &node
-  image: splitbrain/kv
-  build:
-    context: .
-    target: ${BUILD_TARGET:-kv}
-    args:
-      RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
-      BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.95-bookworm}
+  # The image is in no registry. Without `localhost/`, its name would mean one on Docker Hub.
+  image: ${KV_IMAGE:-localhost/splitbrain/kv}
+  pull_policy: never
   init: true
   depends_on:
     zookeeper:
@@ -61,6 +59,13 @@ services:
   # this, because any node serves any key.
   n1:
     <<: *node
+    # This builds the image of all nodes. Compose would start a build for each service that has one.
+    build:
+      context: .
+      target: ${BUILD_TARGET:-kv}
+      args:
+        RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
+        BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.95-bookworm}
     command: serve --config /etc/kv.toml --node-id 1 --listen 0.0.0.0:7001 --advertise n1:7001 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7001:7001"
@@ -119,10 +124,10 @@ services:
       - ./docker/kv.toml:/etc/kv.toml:ro
       - n6:/data
 
-  # Three more nodes, which form another shard: `docker compose --profile third-shard up -d`.
+  # The third shard. It is not a profile, because a plain `down` would leave that running.
   n7:
     <<: *node
-    profiles: ["third-shard"]
+    scale: ${THIRD_SHARD:-0}
     command: serve --config /etc/kv.toml --node-id 7 --listen 0.0.0.0:7007 --advertise n7:7007 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7007:7007"
@@ -133,7 +138,7 @@ services:
 
   n8:
     <<: *node
-    profiles: ["third-shard"]
+    scale: ${THIRD_SHARD:-0}
     command: serve --config /etc/kv.toml --node-id 8 --listen 0.0.0.0:7008 --advertise n8:7008 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7008:7008"
@@ -144,7 +149,7 @@ services:
 
   n9:
     <<: *node
-    profiles: ["third-shard"]
+    scale: ${THIRD_SHARD:-0}
     command: serve --config /etc/kv.toml --node-id 9 --listen 0.0.0.0:7009 --advertise n9:7009 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7009:7009"

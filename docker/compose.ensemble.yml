@@ -1,6 +1,8 @@
-# Three ZooKeeper servers instead of one, so that any one may fail. Use this file as an override:
+# Three ZooKeeper servers instead of one, so that any one may fail. Use this file as an override.
+# Name it in .env, so that `down` and all other commands read it, too:
 #
-#   docker compose -f docker-compose.yml -f docker/compose.ensemble.yml up -d
+#   echo COMPOSE_FILE=docker-compose.yml:docker/compose.ensemble.yml >> .env
+#   docker compose up -d --wait
 #
 # The ensemble has its own ZooKeeper data, so start with empty volumes (`docker compose down -v`).
 # Nodes from the single-server setup would find an empty ensemble and refuse to join it.
@@ -63,6 +65,9 @@ services:
   n4: *node
   n5: *node
   n6: *node
+  n7: *node
+  n8: *node
+  n9: *node
 
 volumes:
   zookeeper-1:

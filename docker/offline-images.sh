@@ -2,17 +2,18 @@
 # Builds the images for docker-compose.yml without a registry, from Debian packages and a locally
 # built `kv` binary:
 #
-#   splitbrain/base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
-#   splitbrain/zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
-#   splitbrain/kv          the Dockerfile's stage `prebuilt`
+#   base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
+#   zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
+#   kv          the Dockerfile's stage `prebuilt`
 #
-# It also writes a .env file that points docker-compose to these images. Existing images are reused,
-# except for splitbrain/kv, which is quick to rebuild. Requires root, for debootstrap, and access to
-# this machine's Debian mirror.
+# Their names begin with localhost/splitbrain/. The script also writes a .env file that points
+# Compose to them. Existing images are reused, except for kv, which is quick to rebuild. Requires
+# root, for debootstrap, and access to this machine's Debian mirror.
 set -euo pipefail
 
 readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
-readonly BASE=splitbrain/base ZOOKEEPER=splitbrain/zookeeper KV=splitbrain/kv
+readonly PREFIX=localhost/splitbrain
+readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper KV=$PREFIX/kv
 readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features jemalloc,rocksdb'
 
 usage() {
@@ -232,4 +233,4 @@ if is_to_make base "$BASE"; then make_base; fi
 if is_to_make zookeeper "$ZOOKEEPER"; then make_zookeeper; fi
 if is_asked_for kv; then make_kv; fi
 write_env
-say "updated .env; next: docker-compose up -d"
+say "updated .env; next: docker compose up -d --wait"

@@ -2,6 +2,6 @@
 version: "3.8"
 services:
   node:
-    image: ${KV_IMAGE:-splitbrain/kv}
+    image: ${KV_IMAGE:-localhost/splitbrain/kv}
   zookeeper:
     image: ${ZOOKEEPER_IMAGE:-zookeeper:3.8}
