@@ -122,6 +122,8 @@ add_packages() {
         mount -t proc proc "$root/proc"
         mount --bind /dev "$root/dev"
         export DEBIAN_FRONTEND=noninteractive LC_ALL=C
+        # The directory that it names does not exist in the new system.
+        unset TMPDIR
         chroot "$root" apt-get update
         chroot "$root" apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io "$@"
         ' bash "$root" "$@" >"$work/log" 2>&1; then
