@@ -38,25 +38,49 @@ FROM base AS prebuilt
 ARG PREBUILT=docker/bin/
 COPY ${PREBUILT} /usr/local/bin/
 
+# Each program is built in two steps. The first compiles /stubs, which is the workspace with nothing
+# in its Rust files, and removes the stubs' own artifacts. That leaves the dependencies in a layer
+# that no edit of the code or of a page invalidates. A cache mount would be shorter, but the classic
+# builder has none, and Compose falls back on that builder where buildx is missing.
 FROM ${BUILD_IMAGE} AS source
-WORKDIR /source
-COPY . .
+COPY . /source
+RUN set -eu; \
+    cp -r /source /stubs; \
+    cd /stubs; \
+    find . ! -type d ! -name '*.rs' ! -name 'Cargo.*' ! -path './.cargo/*' -delete; \
+    find . -type d -empty -delete; \
+    find . -name '*.rs' | while read -r file; do echo 'fn main() {}' > "$file"; done; \
+    rm -r /source/docs
 
-FROM source AS build-kv
+FROM ${BUILD_IMAGE} AS build-kv
+WORKDIR /source
 RUN set -eu; \
     apt-get update; \
     apt-get install -y --no-install-recommends clang g++ libclang-dev librocksdb-dev; \
     rm -rf /var/lib/apt/lists/*
 # Debian's RocksDB: the copy in the crate takes a quarter of an hour to compile (kv/Cargo.toml).
+# The linker finds the library in the directory of the architecture by itself.
+ENV ROCKSDB_LIB_DIR=/usr/lib ROCKSDB_INCLUDE_DIR=/usr/include
+COPY --from=source /stubs .
 RUN set -eu; \
-    ROCKSDB_LIB_DIR="/usr/lib/$(gcc -print-multiarch)" ROCKSDB_INCLUDE_DIR=/usr/include \
-        cargo build --locked --profile dist -p kv-server --features jemalloc,rocksdb; \
+    cargo build --locked --profile dist -p kv-server --features jemalloc,rocksdb; \
+    cargo clean --workspace --profile dist
+# Unlike the other programs, `kv` embeds no page of docs/.
+COPY --from=source /source .
+RUN set -eu; \
+    cargo build --locked --profile dist -p kv-server --features jemalloc,rocksdb; \
     strip -o /kv target/dist/kv
 
 FROM base AS kv
 COPY --from=build-kv /kv /usr/local/bin/kv
 
-FROM source AS build-sim
+FROM ${BUILD_IMAGE} AS build-sim
+WORKDIR /source
+COPY --from=source /stubs .
+RUN set -eu; \
+    cargo sim; \
+    cargo clean --workspace --profile sim --target-dir target/sim
+COPY . .
 RUN set -eu; \
     cargo sim --version; \
     strip -o /sim target/sim/sim/sim
@@ -69,7 +93,13 @@ WORKDIR /found
 ENTRYPOINT ["splitbrain-sim"]
 CMD ["soak"]
 
-FROM source AS build-programs
+FROM ${BUILD_IMAGE} AS build-programs
+WORKDIR /source
+COPY --from=source /stubs .
+RUN set -eu; \
+    cargo build --locked --release --bin splitbrain --bin kv; \
+    cargo clean --workspace --release
+COPY . .
 RUN set -eu; \
     cargo xtask install --root /programs; \
     strip /programs/bin/*
