@@ -5,6 +5,7 @@ use std::process::{Command, ExitCode};
 use clap::ValueEnum as _;
 use grader::files::root;
 
+use crate::rocksdb;
 use crate::steps::{cargo, simulated, step};
 use crate::test::{self, Part, Selection, Size, Stage, Times};
 
@@ -51,7 +52,7 @@ pub(crate) fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
     let mut command = cargo(arguments);
     command.arg("--workspace");
     if test::tools::is_there("RocksDB")? {
-        test::enable_rocksdb(&mut command);
+        rocksdb::enable(&mut command);
     }
     Ok(command)
 }

@@ -9,7 +9,8 @@ use std::{env, fs};
 
 use anyhow::Context;
 
-use crate::steps::build_programs;
+use crate::rocksdb;
+use crate::steps::{build_programs_with, cargo};
 
 /// The programs that work without the repository.
 pub(crate) const PROGRAMS: [&str; 2] = ["splitbrain", "kv"];
@@ -37,11 +38,14 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
         format!("cannot write to {}; choose another directory with --root", bin.display())
     })?;
 
-    let mut arguments = vec!["--release"];
+    let mut build = cargo(&["build", "--locked", "--release"]);
     for feature in &flags.features {
-        arguments.extend(["--features", feature]);
+        build.args(["--features", feature]);
+        if feature == "rocksdb" {
+            rocksdb::choose_library(&mut build);
+        }
     }
-    let built = build_programs(PROGRAMS, &arguments)?;
+    let built = build_programs_with(PROGRAMS, build)?;
 
     for (name, program) in PROGRAMS.into_iter().zip(built) {
         place(&program, &bin, name)

@@ -11,6 +11,7 @@ mod dist;
 mod install;
 mod links;
 mod nightly;
+mod rocksdb;
 mod snapshots;
 mod steps;
 mod test;

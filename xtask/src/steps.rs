@@ -57,8 +57,15 @@ pub(crate) fn build_programs<const N: usize>(
     names: [&str; N],
     arguments: &[&str],
 ) -> anyhow::Result<[PathBuf; N]> {
-    let mut command = cargo(&["build", "--locked"]);
-    command.args(arguments).args(names.iter().flat_map(|name| ["--bin", name]));
+    build_programs_with(names, cargo(&[&["build", "--locked"], arguments].concat()))
+}
+
+/// The same, with a `cargo build` that the caller has prepared.
+pub(crate) fn build_programs_with<const N: usize>(
+    names: [&str; N],
+    mut command: Command,
+) -> anyhow::Result<[PathBuf; N]> {
+    command.args(names.iter().flat_map(|name| ["--bin", name]));
     let built = timed(&format!("build {}", names.join(" and ")), || build(command))?;
 
     Ok(names.map(|name| {

@@ -28,6 +28,7 @@ use self::libtest::{Outcome, Test};
 use self::pages::Labs;
 use self::tally::Tally;
 pub(crate) use self::times::{Stage, Times};
+use crate::rocksdb;
 use crate::steps::{build, captured, cargo, in_parallel, simulated, timed, with_low_priority};
 use crate::{bugs, tidy};
 
@@ -246,7 +247,7 @@ impl Run<'_> {
         let test = |arguments: &[&str]| {
             let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
             if with_rocksdb {
-                enable_rocksdb(&mut command);
+                rocksdb::enable(&mut command);
             } else if !self.builds_all {
                 command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
             }
@@ -420,14 +421,6 @@ impl Run<'_> {
             }
         }
     }
-}
-
-/// Adds the engine RocksDB to a cargo command, with Debian's library. The crate's own copy takes
-/// many minutes to build.
-pub(crate) fn enable_rocksdb(command: &mut Command) {
-    command.args(["--features", "kv-server/rocksdb"]);
-    command.env("ROCKSDB_LIB_DIR", format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH));
-    command.env("ROCKSDB_INCLUDE_DIR", "/usr/include");
 }
 
 /// Runs a cargo command that builds tests. Returns the test programs, those of unit tests first.
