@@ -26,6 +26,10 @@ runs:
         DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
           docker.io docker-compose iproute2 procps python3-pip
         echo PIP_BREAK_SYSTEM_PACKAGES=1 >> "$GITHUB_ENV"
+    - name: Install micromamba, for Compose and the servers from conda-forge
+      uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
     - name: Allow user namespaces for ordinary users
       shell: bash
       run: sysctl -w kernel.apparmor_restrict_unprivileged_userns=0

@@ -22,6 +22,12 @@ const TOOLS: &[Tool] = &[
                 bwrap --unshare-all --dev-bind / / unshare -Urmpf true",
     },
     Tool { name: "Chromium", probe: "test -x /usr/bin/chromium" },
+    Tool {
+        // From version 2 on. `.ci/install` puts one where only its test looks.
+        name: "Compose",
+        probe: "docker info && \
+                { docker compose version || test -x /opt/compose/bin/docker-compose; }",
+    },
     Tool { name: "Docker", probe: "docker info" },
     Tool { name: "git", probe: "command -v git" },
     Tool { name: "RocksDB", probe: "test -f /usr/include/rocksdb/c.h" },

@@ -12,6 +12,7 @@ mod cases;
 #[path = "../../../../checker/tests/it/browser/chromium.rs"]
 mod chromium;
 mod commands;
+mod compose_cluster;
 mod composition;
 mod conformance;
 mod connections;

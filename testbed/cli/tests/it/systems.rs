@@ -2,6 +2,7 @@
 //!
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -86,16 +87,21 @@ fn our_store_keeps_its_promises_in_containers_in_further_scenarios() {
     ]);
 }
 
-fn run_in_containers(scenarios: &[&str]) {
-    let program = std::path::Path::new(env!("CARGO_BIN_EXE_splitbrain"));
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    let script = format!("{root}/docker/offline-images.sh");
-
+/// Runs `docker/offline-images.sh` in the repository, or in a copy of it.
+pub(crate) fn offline_images(root: &Path, arguments: &[&str]) {
     // Two tests must not build the same images at once.
     static IMAGES: Mutex<()> = Mutex::new(());
     let _images = IMAGES.lock();
-    let images = Command::new(script).arg("--binary").arg(program.with_file_name("kv")).output();
-    assert!(images.as_ref().unwrap().status.success(), "{images:?}");
+
+    let script = root.join("docker/offline-images.sh");
+    let output = Command::new(script).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn run_in_containers(scenarios: &[&str]) {
+    let program = Path::new(env!("CARGO_BIN_EXE_splitbrain"));
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    offline_images(Path::new(root), &["--binary", program.with_file_name("kv").to_str().unwrap()]);
 
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
