@@ -239,13 +239,13 @@ mod bare_rocksdb {
 
 fn main() {
     let mut criterion = Criterion::default().sample_size(20).configure_from_args();
-    bench_engine(&mut criterion, EngineKind::Redb);
+    bench_engine(&mut criterion, EngineKind::REDB);
     bare_redb::bench(&mut criterion);
     #[cfg(feature = "rocksdb")]
     {
-        bench_engine(&mut criterion, EngineKind::Rocksdb);
+        bench_engine(&mut criterion, EngineKind::ROCKSDB);
         bare_rocksdb::bench(&mut criterion);
     }
-    bench_engine(&mut criterion, EngineKind::Memory);
+    bench_engine(&mut criterion, EngineKind::MEMORY);
     criterion.final_summary();
 }

@@ -11,21 +11,24 @@
 //! | `redb` (default) | a copy-on-write B-tree in one file, over our own [`FileSystem`] |
 //! | `sled` | a log-structured tree with its own threads; needs a real directory, and a build with the feature `sled` |
 //! | `rocksdb` | a log-structured merge tree; needs a real directory, and a build with the feature `rocksdb` |
+//!
+//! Another crate can add one: it implements [`Engine`], and defines an [`EngineKind`].
+//! `docs/engines.md` is the guide. [`open`] puts every engine behind the checks of
+//! `engine/guard.rs`, which detect damaged content and catch panics.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strum::{Display, EnumString, IntoStaticStr, VariantArray};
 
-use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, FileSystem};
 
 pub(crate) mod changes;
 mod error;
+mod guard;
+mod kind;
 mod memory;
-mod poison;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocksdb;
@@ -33,41 +36,63 @@ mod rocksdb;
 mod sled;
 
 pub use error::EngineError;
+pub(crate) use guard::Digest;
+use guard::Guard;
+pub use guard::catches_panic;
+pub use kind::{EngineKind, OpenDirectory, OpenFile, UnknownEngine};
+
+pub use crate::fs::files::UNFINISHED;
 
 /// A durable, ordered map of bytes.
 ///
 /// Contract, asserted for every implementation by `kv_conformance::engine::check`:
 /// 1. `write` is atomic and durable: once it has returned `Ok`, the whole batch survives a crash;
-///    if a crash interrupts it, all of the batch is there or nothing; within a batch, the last
-///    change of a key counts;
+///    if a crash or an error interrupts it, all of the batch is there or nothing;
 /// 2. `get` and `scan` see every `write` that returned before them; other threads may call them
 ///    while a `write` runs, and they see all of it or nothing;
 /// 3. `scan` returns pairs in the byte order of their keys, and at least one pair if there is one;
-///    an empty or reversed range has none;
-/// 4. after any `Err` the engine is poisoned: each later call fails until the engine is reopened;
-/// 5. a reopened engine has the same content as before;
-/// 6. `reclaim` does not change the content, even if a crash interrupts it; readers may continue.
+/// 4. a reopened engine has the same content as before;
+/// 5. `reclaim` does not change the content, even if a crash interrupts it; readers may continue;
+/// 6. if its files are damaged while it is open, a read returns the right data, or fails.
+///
+/// An implementation need not detect damage that its files had when it was opened: [`open`] does.
+/// After an error or a panic it gets no further call, and the node stops.
 pub trait Engine: Send + Sync {
-    /// The value of a key.
+    /// The value of a key. Many threads may wait for the disk in this call at once.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
-    /// The pairs whose keys are in the range, in order: as many as fit into `bytes_max` bytes, or
-    /// the first alone if it is larger. More pairs may follow the last one; only an empty result
-    /// marks the end.
+
+    /// The pairs whose keys are in the range, which is not empty, in order: as many as fit into
+    /// `bytes_max` bytes, or the first alone if it is larger. [`Page`] collects them. More pairs
+    /// may follow the last one; only an empty result marks the end.
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError>;
-    /// Applies all changes durably, or none. Only one thread may call it at a time. It blocks until
-    /// the disk is done.
-    ///
-    /// # Errors
-    /// If the disk or the library fails. The engine is poisoned then.
+
+    /// Applies all changes durably, or none. Their keys are distinct, and in order. Only one thread
+    /// calls it at a time. It blocks until the disk is done.
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError>;
-    /// Gives the space of removed and replaced values back to the disk, and takes at most
-    /// `room_bytes` more meanwhile. It may read all data, and must not run beside a `write`.
-    ///
-    /// # Errors
-    /// If the disk or the library fails. The engine is poisoned then.
-    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError>;
+
     /// Disk space of its files in bytes.
     fn bytes_on_disk(&self) -> Result<u64, EngineError>;
+
+    /// Gives the space of removed and replaced values back to the disk, and takes at most
+    /// `room_bytes` more meanwhile. It may read all data, and never runs beside a `write`.
+    fn reclaim(&self, _room_bytes: u64) -> Result<Reclaimed, EngineError> {
+        Ok(Reclaimed::NeedsCopy)
+    }
+
+    /// Free space in bytes that an engine of this size needs before it can free space. Most engines
+    /// write their live data again before they remove the old files. It must not block.
+    fn rewrite_bytes(&self, engine_bytes: u64) -> u64 {
+        engine_bytes
+    }
+
+    /// Upper estimate of the bytes of old data that a batch with this many pairs and bytes copies,
+    /// beyond [`rewrite_bytes`](Self::rewrite_bytes). It must not block.
+    fn copied_bytes(&self, _engine_bytes: u64, _pairs: u64, _batch_bytes: u64) -> u64 {
+        0
+    }
+
+    /// Closes an engine that has failed, for one whose `drop` could then block.
+    fn abandon(self: Box<Self>) {}
 }
 
 /// Result of [`Engine::reclaim`].
@@ -90,70 +115,6 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
-/// An implementation of [`Engine`].
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Display,
-    EnumString,
-    IntoStaticStr,
-    VariantArray,
-)]
-#[strum(serialize_all = "lowercase")]
-#[strum(parse_err_ty = UnknownEngine, parse_err_fn = UnknownEngine::new)]
-pub enum EngineKind {
-    /// A sorted map in memory, with its batches in a file.
-    Memory,
-    /// A copy-on-write B-tree. The default.
-    #[default]
-    Redb,
-    /// A log-structured tree; only in a build with the feature `sled`.
-    Sled,
-    /// A log-structured merge tree; only in a build with the feature `rocksdb`.
-    Rocksdb,
-}
-
-impl EngineKind {
-    /// All kinds, including those that this build lacks.
-    pub const ALL: &[Self] = Self::VARIANTS;
-
-    /// The name, as in a config file.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        self.into()
-    }
-
-    /// Free space in bytes that an engine of this size needs before it can free space: most engines
-    /// write their live data again before they remove the old files.
-    pub(crate) fn rewrite_bytes(self, engine_bytes: u64) -> u64 {
-        /// RocksDB merges at most about 25 files of 64 MiB at a time.
-        const COMPACTION_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-
-        match self {
-            Self::Redb => 0,
-            Self::Memory | Self::Sled => engine_bytes,
-            Self::Rocksdb => engine_bytes.min(COMPACTION_BYTES_MAX),
-        }
-    }
-}
-
-/// Parse error: unknown name of an engine.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown engine \"{0}\"; the engines are: memory, redb, sled, rocksdb")]
-pub struct UnknownEngine(String);
-
-impl UnknownEngine {
-    fn new(name: &str) -> Self {
-        Self(name.to_owned())
-    }
-}
-
 /// Configuration of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineConfig {
@@ -167,45 +128,35 @@ impl Default for EngineConfig {
     }
 }
 
-/// Opens the engine with this name, or creates an empty one. The caller must hold the lock of the
-/// data directory.
+/// Opens the engine with this name, or creates an empty one. It reads all data, to verify it. The
+/// caller must hold the lock of the data directory.
+///
+/// The result takes any range and any batch, of which the last change of a key counts. No key may
+/// begin with two bytes of `0xFF`. After an error, each later call fails.
 ///
 /// # Errors
-/// If this build lacks the engine, the engine needs a real directory and has none, or its files
-/// cannot be read.
+/// If this build lacks the engine, the engine needs a real directory and has none, or its files are
+/// unreadable or damaged.
 pub fn open(
     kind: EngineKind,
     config: EngineConfig,
     file_system: &Arc<dyn FileSystem>,
     name: &str,
 ) -> Result<Arc<dyn Engine>, EngineError> {
-    let file = file_name(kind, name);
-    Ok(match kind {
-        EngineKind::Memory => Arc::new(memory::MemoryEngine::open(file_system, &file)?),
-        EngineKind::Redb => Arc::new(redb::RedbEngine::open(config, file_system, &file)?),
-        #[cfg(feature = "sled")]
-        EngineKind::Sled => {
-            let dir = real_dir(kind, file_system.as_ref(), &file)?;
-            Arc::new(sled::SledEngine::open(config, &dir)?)
-        }
-        #[cfg(feature = "rocksdb")]
-        EngineKind::Rocksdb => {
-            let dir = real_dir(kind, file_system.as_ref(), &file)?;
-            Arc::new(rocksdb::RocksdbEngine::open(config, &dir, file_system.disk_space())?)
-        }
-        #[cfg(not(feature = "sled"))]
-        EngineKind::Sled => return Err(EngineError::NotBuilt { engine: kind }),
-        #[cfg(not(feature = "rocksdb"))]
-        EngineKind::Rocksdb => return Err(EngineError::NotBuilt { engine: kind }),
-    })
+    open_with(Digest::Required, kind, config, file_system, name)
 }
 
-/// The files and directories of the engine with this name. Some of them may be missing.
-#[must_use]
-pub fn files(kind: EngineKind, name: &str) -> [String; 2] {
-    let file = file_name(kind, name);
-    let unfinished = format!("{file}{UNFINISHED}");
-    [file, unfinished]
+/// Like [`open`], also for an engine that has no digest yet.
+pub(crate) fn open_with(
+    digest: Digest,
+    kind: EngineKind,
+    config: EngineConfig,
+    file_system: &Arc<dyn FileSystem>,
+    name: &str,
+) -> Result<Arc<dyn Engine>, EngineError> {
+    let [file, _] = kind.files(name);
+    let guard = Guard::open(&file, digest, || kind.open(config, file_system, &file))?;
+    Ok(Arc::new(guard))
 }
 
 /// Removes the files of an engine durably, even if this build lacks that engine. The engine must
@@ -218,7 +169,7 @@ pub fn remove(
     file_system: &dyn FileSystem,
     name: &str,
 ) -> Result<(), EngineError> {
-    for file in files(kind, name) {
+    for file in kind.files(name) {
         match file_system.remove(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => result.context("remove the engine's files")?,
@@ -229,60 +180,22 @@ pub fn remove(
     Ok(())
 }
 
-/// Whether there is an engine with this name. [`open`] would create a missing one.
-///
-/// # Errors
-/// Fails if the file system fails.
-pub fn is_there(
-    kind: EngineKind,
-    file_system: &dyn FileSystem,
-    name: &str,
-) -> Result<bool, EngineError> {
-    let file = file_name(kind, name);
-    // The directory of a library may exist without a database in it.
-    let file = match kind {
-        EngineKind::Memory | EngineKind::Redb => file,
-        EngineKind::Sled => format!("{file}/db"),
-        EngineKind::Rocksdb => format!("{file}/CURRENT"),
-    };
-    Ok(exists(file_system, &file).context("find the engine's files")?)
-}
-
-fn file_name(kind: EngineKind, name: &str) -> String {
-    format!("{name}.{kind}")
-}
-
-/// Durably creates the directory of an engine that opens its own files.
-#[cfg(any(feature = "sled", feature = "rocksdb"))]
-fn real_dir(
-    kind: EngineKind,
-    file_system: &dyn FileSystem,
-    file: &str,
-) -> Result<std::path::PathBuf, EngineError> {
-    let dir = match file_system.real_dir(file) {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            return Err(EngineError::NeedsDir { engine: kind });
-        }
-        dir => dir.context("create the engine's directory")?,
-    };
-
-    file_system.sync_names_now().context("sync the parent of the engine's directory")?;
-    Ok(dir)
-}
-
 /// Collects the pairs of one scan: at least one, and otherwise at most `bytes_max` bytes.
-struct Page {
-    pairs: Vec<Pair>,
+#[derive(Debug)]
+pub struct Page {
+    /// The pairs so far.
+    pub pairs: Vec<Pair>,
     bytes_left: usize,
 }
 
 impl Page {
-    fn new(bytes_max: usize) -> Self {
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
         Self { pairs: Vec::new(), bytes_left: bytes_max }
     }
 
     /// Adds a pair, unless the page is full. Returns whether it did.
-    fn take(&mut self, key: &[u8], value: &[u8]) -> bool {
+    pub fn take(&mut self, key: &[u8], value: &[u8]) -> bool {
         let bytes = key.len() + value.len();
         if bytes > self.bytes_left && !self.pairs.is_empty() {
             return false;
@@ -309,20 +222,20 @@ mod tests {
     #[cfg(not(feature = "rocksdb"))]
     #[test]
     fn an_engine_that_this_build_lacks_says_what_to_build_with() {
-        let refusal = refusal(EngineKind::Rocksdb);
+        let refusal = refusal(EngineKind::ROCKSDB);
         assert!(refusal.contains("build with --features rocksdb"), "{refusal}");
     }
 
     #[cfg(feature = "sled")]
     #[test]
     fn an_engine_with_files_of_its_own_needs_a_real_dir() {
-        let refusal = refusal(EngineKind::Sled);
+        let refusal = refusal(EngineKind::SLED);
         assert!(refusal.contains("sled needs a real directory"), "{refusal}");
     }
 
     #[test]
     fn engine_names_round_trip() {
-        for &kind in EngineKind::ALL {
+        for &kind in EngineKind::BUILT_IN {
             assert_eq!(kind.name().parse(), Ok(kind));
         }
 

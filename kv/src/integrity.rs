@@ -8,6 +8,7 @@
 
 use kv_core::{Epoch, Version};
 
+use crate::engine::EngineKind;
 use crate::error::NodeError;
 use crate::fs::FileSystem;
 use crate::store::{self, Generation, StoreError};
@@ -15,12 +16,23 @@ use crate::wal::inspection::inspect;
 use crate::wal::{self, WalError};
 
 /// Returns the current generation of engine files of a complete directory. `None` if no node has
-/// completed its first start there.
+/// completed its first start there. Its engine is one of `known`.
 ///
 /// # Errors
 /// If a file is missing or cannot be read. The directory is not changed.
-pub fn check(file_system: &dyn FileSystem) -> Result<Option<Generation>, NodeError> {
-    let generation = store::current_generation(file_system)?;
+pub fn check(
+    file_system: &dyn FileSystem,
+    known: &[EngineKind],
+) -> Result<Option<Generation>, NodeError> {
+    let generation = store::current_generation(file_system, known)?;
+    check_files(file_system, generation)?;
+    Ok(generation)
+}
+
+fn check_files(
+    file_system: &dyn FileSystem,
+    generation: Option<Generation>,
+) -> Result<(), NodeError> {
     let has_log = wal::exists(file_system)?;
     let dir = file_system.describe();
 
@@ -32,13 +44,19 @@ pub fn check(file_system: &dyn FileSystem) -> Result<Option<Generation>, NodeErr
         }
         None => {}
     }
-    Ok(generation)
+    Ok(())
 }
 
 /// Checks the directory of a node that starts. In a new directory, creates the log, but not the
 /// engine.
-pub(crate) async fn check_or_begin(file_system: &dyn FileSystem) -> Result<(), NodeError> {
-    if check(file_system)?.is_none() && !wal::exists(file_system)? {
+pub(crate) async fn check_or_begin(
+    file_system: &dyn FileSystem,
+    engine: EngineKind,
+) -> Result<(), NodeError> {
+    let generation = store::current_generation_of(file_system, engine)?;
+    check_files(file_system, generation)?;
+
+    if generation.is_none() && !wal::exists(file_system)? {
         wal::create(file_system).await?;
     }
     Ok(())

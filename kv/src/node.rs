@@ -77,7 +77,7 @@ impl Node {
         let fencing_only = ClusterConfig { stated: Vec::new(), ..config.cluster.clone() };
         check_settings(&fencing_only, &stored.known().records)?;
 
-        integrity::check_or_begin(&**file_system).await?;
+        integrity::check_or_begin(&**file_system, config.engine).await?;
         driver::snapshots::clean_up(&**file_system)
             .context("remove old snapshots")
             .map_err(StoreError::Io)?;

@@ -49,10 +49,11 @@ pub use copy::{CopiedRows, copied_entries};
 pub use error::StoreError;
 pub use flush::Flush;
 pub use generation::{
-    Generation, Migration, current as current_generation, discard as discard_generation,
+    Generation, Migration, current as current_generation,
     engine_files, fresh as fresh_generation, inspect, make_current as make_current_generation,
     migrate,
 };
+pub(crate) use generation::current_of as current_generation_of;
 pub(crate) use reclaim::Replacement;
 pub(crate) use reserve::ENGINE_FACTOR;
 pub use reserve::Reserve;
@@ -125,9 +126,6 @@ impl Default for StoreConfig {
 
 /// Size in bytes of the applied rows in memory at which a checkpoint is also due.
 const MEMTABLE_BYTES_MAX: u64 = 32 * 1024 * 1024;
-
-/// Size in bytes of a page of redb.
-const TREE_PAGE_BYTES: u64 = 4096;
 
 /// Maximum size in bytes of one scan of the engine.
 const SCAN_BYTES: usize = 1024 * 1024;
@@ -339,20 +337,13 @@ impl Store {
         self.active.log_bytes() + frozen_bytes
     }
 
-    /// Upper estimate of the bytes by which the next checkpoints grow the engine's files. A tree
-    /// copies a whole page for each changed row, however small, but at most all of its
-    /// `engine_bytes`. `unapplied` is the number of further rows that are on their way.
+    /// Upper estimate of the bytes by which the next checkpoints grow the engine's files, which now
+    /// have `engine_bytes`. `unapplied` is the number of further rows that are on their way.
     pub(crate) fn checkpoint_growth(&self, engine_bytes: u64, unapplied: u64) -> u64 {
         let tables = self.frozen.iter().chain([&self.active]);
         let rows = unapplied + tables.map(|table| table.row_count()).sum::<u64>();
-        let copied_pages = match self.generation.kind {
-            EngineKind::Redb => engine_bytes.min(rows * TREE_PAGE_BYTES),
-            // sled copies a page when it merges its changes and when it splits it, and frees the
-            // copies only after the batch. In a large engine they fit into `rewrite_bytes`.
-            EngineKind::Sled => (2 * self.unwritten_bytes()).saturating_sub(engine_bytes),
-            EngineKind::Memory | EngineKind::Rocksdb => 0,
-        };
-        ENGINE_FACTOR * self.unwritten_bytes() + copied_pages
+        let bytes = self.unwritten_bytes();
+        ENGINE_FACTOR * bytes + self.engine.copied_bytes(engine_bytes, rows, bytes)
     }
 
     /// Whether the engine may have rows of slots that were cleared. Checkpoints remove them.
@@ -411,19 +402,17 @@ impl Store {
     /// it the current one.
     ///
     /// # Errors
-    /// If the file system or the new engine fails. No data is lost then, and the node must stop.
+    /// If the file system fails. No data is lost then, and the node must stop.
     ///
     /// # Panics
     /// If a checkpoint is running, or the generation is behind the store.
     pub async fn switch(
         &mut self,
         file_system: &Arc<dyn FileSystem>,
-        generation: Generation,
+        loaded: snapshot::Loaded,
     ) -> Result<(), StoreError> {
+        let snapshot::Loaded { generation, engine, position: durable } = loaded;
         assert!(self.frozen.is_none(), "no checkpoint is running");
-
-        let engine = generation.engine(file_system, self.config.engine)?;
-        let durable = rows::position(engine.as_ref())?;
         assert!(
             durable.applied().version.offset >= self.applied.version.offset,
             "R5: a snapshot removes no applied entry"

@@ -59,7 +59,7 @@ fn snapshots(bytes: &[u8]) {
 /// Snapshot as a store writes it.
 fn whole_snapshot() -> Vec<u8> {
     let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
-    let opened = Store::open(&dir, EngineKind::Memory, StoreConfig::default(), true);
+    let opened = Store::open(&dir, EngineKind::MEMORY, StoreConfig::default(), true);
     let mut store = futures::executor::block_on(opened).unwrap();
     let entries = (1..=9_u64).map(|offset| Entry {
         version: Version::new(Epoch(1), Offset(offset)),

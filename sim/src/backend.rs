@@ -28,7 +28,6 @@ use kv::client::ClientConfig;
 use kv::config::{ClusterConfig, Timing};
 use kv::coordination::registry::shard_lock;
 use kv::coordination::tree::Tree;
-use kv::engine::EngineKind;
 use kv_core::{NodeId, ShardId};
 use kv_testbed::ending::{Placement, Statuses};
 use kv_testbed::session::Session;
@@ -116,12 +115,11 @@ impl Backend for SimBackend {
         }
 
         let engine = Settings::of(scenario).engine;
-        match engine {
-            EngineKind::Memory | EngineKind::Redb => None,
-            EngineKind::Sled | EngineKind::Rocksdb => Some(format!(
+        engine.needs_real_dir().then(|| {
+            format!(
                 "the engine {engine} cannot be simulated: it starts threads and writes to a real directory; use memory or redb"
-            )),
-        }
+            )
+        })
     }
 
     /// Estimates the bytes of the written values, which stay in memory at every member.

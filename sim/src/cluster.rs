@@ -112,7 +112,7 @@ impl Default for Storage {
                 ..wal::WalConfig::default()
             },
             log_retain_bytes: LOG_RETAIN_BYTES,
-            engine: EngineKind::Memory,
+            engine: EngineKind::MEMORY,
             store: store::StoreConfig {
                 reserve_bytes: RESERVE_BYTES,
                 ..store::StoreConfig::default()

@@ -60,7 +60,7 @@ pub fn config(id: u64, shards: u16, replication_factor: usize, timing: Timing) -
         timing,
         wal: kv::wal::WalConfig::default(),
         log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
-        engine: kv::engine::EngineKind::Memory,
+        engine: kv::engine::EngineKind::MEMORY,
         store: kv::store::StoreConfig::default(),
         allow_kill: false,
         migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,

@@ -4,14 +4,7 @@
 //! depend on this crate.
 //!
 //! ```no_run
-//! use std::sync::Arc;
-//!
-//! use kv::engine::EngineKind;
-//! use kv::fs::FileSystem;
-//! use kv::fs::memory::MemoryFileSystem;
-//!
-//! let dir: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
-//! kv_conformance::engine::check(EngineKind::Redb, &dir);
+//! kv_conformance::engine::check(kv::engine::EngineKind::REDB);
 //! ```
 
 pub mod agent;

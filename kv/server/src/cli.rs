@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use kv::credentials::error_chain;
+use kv::engine::{self, EngineKind};
+use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 mod admin;
@@ -20,6 +22,7 @@ mod cluster;
 mod cluster_flags;
 mod config;
 mod data;
+mod engines;
 mod environment;
 mod events;
 mod inspect;
@@ -56,7 +59,7 @@ happened.
 
 Run `kv help COMMAND` for details on a command."
 )]
-pub(crate) struct Arguments {
+struct Arguments {
     #[command(subcommand)]
     command: Command,
 }
@@ -67,7 +70,7 @@ const ONE_THREAD_CORES: usize = 4;
 
 impl Arguments {
     /// Number of runtime threads for the command. Fsyncs and checkpoints run on separate threads.
-    pub(crate) fn threads(&self) -> usize {
+    fn threads(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         match &self.command {
             Command::Serve(serve) => {
@@ -128,8 +131,37 @@ impl Command {
     }
 }
 
+/// Runs the program `kv` with the arguments of this process, and returns its exit code. Its nodes
+/// can use `engines` beside the built-in ones.
+///
+/// # Panics
+/// If two engines have the same name.
+pub fn main(engines: &[EngineKind]) -> ExitCode {
+    engines::add(engines);
+    let arguments = Arguments::parse(); // Exits with 2 after wrong usage.
+
+    // A panic of an engine is reported as the damage that has caused it.
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !engine::catches_panic() {
+            print_panic(panic);
+        }
+    }));
+
+    let threads = arguments.threads();
+    let mut builder =
+        if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    match builder.worker_threads(threads).enable_all().build() {
+        Ok(runtime) => runtime.block_on(run(arguments)),
+        Err(error) => {
+            print_error(&format!("cannot start the runtime threads: {error}"), None);
+            ExitCode::FAILURE
+        }
+    }
+}
+
 /// Runs a command and returns its exit code.
-pub(crate) async fn run(arguments: Arguments) -> ExitCode {
+async fn run(arguments: Arguments) -> ExitCode {
     let is_output_the_result = arguments.command.is_output_the_result();
     let result = match arguments.command {
         Command::Serve(serve) => serve.run().await,

@@ -1,5 +1,6 @@
 //! The parts of the `kv` program that a node needs on a real network, on top of the library `kv`.
-//! This is not a stable API; applications use `kv::client`.
+//! Only [`main`] is a stable API, for a program with an engine of its own. Applications use
+//! `kv::client`.
 //!
 //! | file | content |
 //! |---|---|
@@ -12,7 +13,7 @@
 //! | `repair.rs` | copies the data of a member to one with a damaged directory |
 //! | `backup.rs` | backups of a running cluster, and restores |
 //! | `json.rs` | keys and values in JSON |
-//! | `main.rs`, `cli.rs` | the program |
+//! | `cli.rs` | the command line |
 
 #![allow(
     missing_docs,
@@ -21,6 +22,7 @@
 
 pub mod admission;
 pub mod backup;
+mod cli;
 pub mod grpc;
 pub mod http;
 pub mod json;
@@ -28,3 +30,5 @@ pub mod net;
 pub mod repair;
 pub mod security;
 pub mod zookeeper;
+
+pub use cli::main;

@@ -54,7 +54,8 @@ pub struct Source {
 }
 
 /// Replaces the engine and the log of a directory by a copy of a peer's data. An empty directory is
-/// assigned to the node `new_node`.
+/// assigned to the node `new_node`. The copy gets the engine `kind`, or else the present one, which
+/// is one of `known`.
 ///
 /// # Errors
 /// If the repair is impossible or fails. The directory is then still damaged, but may have got the
@@ -64,6 +65,7 @@ pub async fn repair(
     peer: &Source,
     new_node: Option<NodeId>,
     kind: Option<EngineKind>,
+    known: &[EngineKind],
     config: engine::EngineConfig,
 ) -> anyhow::Result<RepairReport> {
     let (lock, node) = match (data_dir::claim_as_owner(file_system.as_ref()).await, new_node) {
@@ -80,7 +82,7 @@ pub async fn repair(
         .await
         .inspect_err(|_| discard_fetched(file_system))?;
 
-    let new = match store::current_generation(file_system.as_ref()) {
+    let new = match store::current_generation(file_system.as_ref(), known) {
         Ok(Some(old)) => old.next(kind.unwrap_or(old.kind)),
         // It is unknown which engine is current. The repair also restores that.
         Ok(None) | Err(StoreError::Pointer { .. }) => {
@@ -92,6 +94,7 @@ pub async fn repair(
     let mut old = store::engine_files(file_system.as_ref())?;
     old.retain(|file| !file.starts_with(&new.name()));
     let position = snapshot::load(file_system, &fetched, new, config, reserve)
+        .map(|loaded| loaded.position)
         .inspect_err(|_| discard_fetched(file_system))?;
 
     if let Some(cluster) = cluster {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use crate::blocking::blocking;
 use crate::data_dir::DirLock;
 use crate::fs::FileSystem;
-use crate::store::{Generation, Position, Replacement, StoreError, snapshot};
+use crate::store::{Position, Replacement, StoreError, snapshot};
 
 /// Result of a job.
 pub(crate) enum JobResult {
@@ -32,8 +32,7 @@ pub(crate) enum JobResult {
 /// A snapshot that was loaded into a separate engine.
 pub(crate) struct LoadedSnapshot {
     pub(crate) snapshot: snapshot::Snapshot,
-    pub(crate) generation: Generation,
-    pub(crate) position: Position,
+    pub(crate) engine: snapshot::Loaded,
 }
 
 /// The running job, and the resources that jobs need.

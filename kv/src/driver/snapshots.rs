@@ -32,7 +32,7 @@ use crate::error::NodeError;
 use crate::fs::{File, FileSystem, FsError};
 use crate::handle::OfferedSnapshot;
 use crate::message::{PeerMessage, SnapshotChunk};
-use crate::store::{Position, StoreError, discard_generation, snapshot};
+use crate::store::{Position, StoreError, snapshot};
 
 const PREFIX: &str = "snapshot-";
 const UNFINISHED: &str = ".part";
@@ -441,9 +441,7 @@ impl Driver {
 
         self.jobs.start(move || {
             match snapshot::load(&file_system, &snapshot, generation, config, reserve) {
-                Ok(position) => {
-                    Ok(JobResult::Loaded(LoadedSnapshot { snapshot, generation, position }))
-                }
+                Ok(engine) => Ok(JobResult::Loaded(LoadedSnapshot { snapshot, engine })),
                 Err(error @ StoreError::Snapshot { .. }) => {
                     file_system.remove(&snapshot.name).map_err(io("remove a snapshot"))?;
                     Ok(JobResult::Refused(error))
@@ -471,19 +469,19 @@ impl Driver {
         let file_system = Arc::clone(&self.jobs.file_system);
         file_system.remove(&loaded.snapshot.name).map_err(io("remove a snapshot"))?;
 
-        let end = loaded.position.names.end();
+        let Position { names: versions, slots, chain, .. } = loaded.engine.position.clone();
+        let end = versions.end();
         let is_follower = self.replica.role_of().is_none();
         if !is_follower || end.offset <= self.store.applied().version.offset {
-            return Ok(discard_generation(&file_system, loaded.generation)?);
+            return Ok(loaded.engine.discard(&file_system)?);
         }
 
         // The store switches first. If the node crashes before the log is reset, recovery restarts
         // the log at the snapshot.
-        self.store.switch(&file_system, loaded.generation).await?;
+        self.store.switch(&file_system, loaded.engine).await?;
         self.events.stored(self.store.applied(), &self.store.view()?);
         self.engine_bytes = self.store.engine().bytes_on_disk().unwrap_or_default();
 
-        let Position { names: versions, slots, chain, .. } = loaded.position;
         self.step(Input::Installed(versions, slots))?;
         assert!(self.replica.log().holds(end), "a member holds what is committed");
 

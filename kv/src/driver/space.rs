@@ -143,7 +143,7 @@ impl Driver {
             let unapplied = self.log.recent_bytes_after(applied);
             let entries = self.replica.log().end().offset.0.saturating_sub(applied.0);
             let coming_rows = entries + self.backlog.len() as u64;
-            let rewrite = self.store.generation().kind.rewrite_bytes(self.engine_bytes);
+            let rewrite = self.store.engine().rewrite_bytes(self.engine_bytes);
 
             let space = Space {
                 free: disk.free.saturating_sub(self.config.wal.preallocate_bytes),

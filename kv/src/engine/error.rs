@@ -1,5 +1,7 @@
 //! Errors of the engines.
 
+use std::io::ErrorKind;
+
 use super::EngineKind;
 use crate::fs::FsError;
 
@@ -23,7 +25,9 @@ pub enum EngineError {
         found: String,
     },
     #[error(
-        "the engine's file {file} has format {format}, but this program reads formats up to {known}; run the version that wrote it"
+        "the engine's file {file} has format {format}, but this program reads formats up to {known}; \
+         run the version that wrote it, or copy the data from another member: `kv repair --from \
+         PEER DIR`"
     )]
     Newer { file: String, format: u64, known: u64 },
     #[error("this program was built without the engine {engine}; build with --features {engine}")]
@@ -31,12 +35,33 @@ pub enum EngineError {
     /// The engine does its own I/O, and the file system is not a directory of the operating system.
     #[error("the engine {engine} needs a real directory on disk; choose another engine")]
     NeedsDir { engine: EngineKind },
-    #[error("redb failed with the file {file}: {source}")]
-    Redb { file: String, source: Box<redb::Error> },
-    #[cfg(feature = "sled")]
-    #[error("sled failed: {0}")]
-    Sled(#[from] sled::Error),
-    #[cfg(feature = "rocksdb")]
-    #[error("rocksdb failed: {0}")]
-    Rocksdb(#[from] rocksdb::Error),
+    /// An error of the library behind an engine, whose cause is not known.
+    #[error(
+        "the engine failed: {0}; if its disk works and has space, its files are damaged, so copy \
+         the data from another member: `kv repair --from PEER DIR`"
+    )]
+    Library(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl EngineError {
+    /// The content of an engine's file is not what was written.
+    pub fn damaged(file: &str, found: impl ToString) -> Self {
+        Self::Damaged { file: file.to_owned(), found: found.to_string() }
+    }
+
+    /// Wraps the error of a library.
+    pub fn library(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
+        Self::Library(error.into())
+    }
+}
+
+impl From<std::io::Error> for EngineError {
+    fn from(source: std::io::Error) -> Self {
+        match source.kind() {
+            ErrorKind::InvalidData | ErrorKind::UnexpectedEof | ErrorKind::NotFound => {
+                Self::library(source)
+            }
+            _ => FsError { doing: "use the engine's file", source }.into(),
+        }
+    }
 }

@@ -16,8 +16,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use super::changes::encoded_len;
-use super::poison::Poison;
-use super::{Change, Engine, EngineError, Page, Pair, Reclaimed};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::FileSystem;
 
 mod file;
@@ -32,10 +31,9 @@ const REWRITE_BATCH_BYTES: u64 = 1024 * 1024;
 
 type Map = BTreeMap<Bytes, Bytes>;
 
-pub(super) struct MemoryEngine {
+struct MemoryEngine {
     file_system: Arc<dyn FileSystem>,
     name: String,
-    poison: Poison,
     map: RwLock<Map>,
     disk: Mutex<Disk>,
 }
@@ -47,32 +45,31 @@ struct Disk {
     live_bytes: u64,
 }
 
+pub(super) fn open(
+    file_system: &Arc<dyn FileSystem>,
+    name: &str,
+    _: EngineConfig,
+) -> Result<Box<dyn Engine>, EngineError> {
+    let mut map = Map::new();
+    let mut live_bytes = 0;
+    let file = BatchFile::open(file_system.as_ref(), name, &mut |change| {
+        apply(&mut map, &mut live_bytes, &change);
+    })?;
+    let file = match file {
+        Some(file) => file,
+        None => BatchFile::create(file_system.as_ref(), name, std::iter::empty())?,
+    };
+
+    Ok(Box::new(MemoryEngine {
+        file_system: Arc::clone(file_system),
+        name: name.to_owned(),
+        map: RwLock::new(map),
+        disk: Mutex::new(Disk { file, live_bytes }),
+    }))
+}
+
 impl MemoryEngine {
-    pub(super) fn open(file_system: &Arc<dyn FileSystem>, name: &str) -> Result<Self, EngineError> {
-        let mut map = Map::new();
-        let mut live_bytes = 0;
-        let file = BatchFile::open(file_system.as_ref(), name, &mut |change| {
-            apply(&mut map, &mut live_bytes, &change);
-        })?;
-        let file = match file {
-            Some(file) => file,
-            None => BatchFile::create(file_system.as_ref(), name, std::iter::empty())?,
-        };
-
-        Ok(Self {
-            file_system: Arc::clone(file_system),
-            name: name.to_owned(),
-            poison: Poison::default(),
-            map: RwLock::new(map),
-            disk: Mutex::new(Disk { file, live_bytes }),
-        })
-    }
-
     fn append(&self, changes: &[Change]) -> Result<(), EngineError> {
-        if changes.is_empty() {
-            return Ok(());
-        }
-
         let disk = &mut *self.disk.lock();
         disk.file.append(changes)?;
 
@@ -134,43 +131,33 @@ fn batches(map: &Map) -> impl Iterator<Item = Vec<Change>> {
 
 impl Engine for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.poison.guard(|| {
-            let map = self.map.read();
-            Ok(map.get(key).cloned())
-        })
+        Ok(self.map.read().get(key).cloned())
     }
 
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError> {
-        self.poison.guard(|| {
-            let mut page = Page::new(bytes_max);
-            if keys.start < keys.end {
-                let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
-                let map = self.map.read();
-                for (key, value) in map.range::<[u8], _>(bounds) {
-                    if !page.take(key, value) {
-                        break;
-                    }
-                }
+        let mut page = Page::new(bytes_max);
+        let bounds = (Bound::Included(keys.start), Bound::Excluded(keys.end));
+        for (key, value) in self.map.read().range::<[u8], _>(bounds) {
+            if !page.take(key, value) {
+                break;
             }
-            Ok(page.pairs)
-        })
+        }
+        Ok(page.pairs)
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        self.poison.guard(|| self.append(&changes))
-    }
-
-    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
-        self.poison.guard(|| {
-            let disk = &mut *self.disk.lock();
-            if disk.live_bytes < room_bytes {
-                self.rewrite(disk)?;
-            }
-            Ok(Reclaimed::InPlace)
-        })
+        self.append(&changes)
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.poison.guard(|| Ok(self.disk.lock().file.len()))
+        Ok(self.disk.lock().file.len())
+    }
+
+    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
+        let disk = &mut *self.disk.lock();
+        if disk.live_bytes < room_bytes {
+            self.rewrite(disk)?;
+        }
+        Ok(Reclaimed::InPlace)
     }
 }

@@ -6,14 +6,12 @@
 //! that opening after a crash does not scan the whole tree. A new file gets its final name only
 //! when redb has initialized it, since redb rejects an incomplete file.
 //!
-//! **Failed syncs and writes.** The engine is poisoned, and nothing is written to the file any
-//! more, not even when it is closed. When the file is reopened, redb first rewrites the whole
-//! header. So a header whose sync had failed reaches the disk, although the page cache treats it as
-//! clean.
+//! **Failed syncs and writes.** Nothing is written to the file any more, not even when it is
+//! closed. When the file is reopened, redb first rewrites the whole header. So a header whose sync
+//! had failed reaches the disk, although the page cache treats it as clean.
 //!
 //! **Damage.** redb verifies its checksums only after an unclean shutdown. Otherwise a flipped bit
-//! yields a wrong value or a panic. So each read checks the blocks under redb ([`blocks`]), and a
-//! panic of redb becomes an error.
+//! yields a wrong value or a panic. So each read checks the blocks under redb ([`blocks`]).
 //!
 //! **Space.** The file does not shrink when keys are deleted, and redb's compaction admits no
 //! readers. So a running engine frees space by punching holes where redb has no pages ([`census`]).
@@ -26,7 +24,6 @@
 
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -35,7 +32,6 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition};
 
 use self::blocks::{Blocks, Usage};
-use super::poison::Poison;
 use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, DiskSpace, File, FileSystem, FsError};
@@ -53,20 +49,27 @@ const COMPACT_FREE_MIN: u64 = 512 * 1024;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
-pub(super) struct RedbEngine {
+struct RedbEngine {
     name: String,
     file: Arc<dyn File>,
     usage: Usage,
-    poison: Poison,
     /// First error of the file.
     failure: Arc<OnceLock<String>>,
-    /// `None` only in `drop`, which closes the database where panics are caught.
-    database: Option<Database>,
-    snapshot: RwLock<Option<Snapshot>>,
+    /// Declared before the database, so that it is dropped first.
+    snapshot: RwLock<Snapshot>,
+    database: Database,
+}
+
+pub(super) fn open(
+    file_system: &Arc<dyn FileSystem>,
+    name: &str,
+    config: EngineConfig,
+) -> Result<Box<dyn Engine>, EngineError> {
+    Ok(Box::new(RedbEngine::open(config, file_system, name)?))
 }
 
 impl RedbEngine {
-    pub(super) fn open(
+    fn open(
         config: EngineConfig,
         file_system: &Arc<dyn FileSystem>,
         name: &str,
@@ -103,10 +106,9 @@ impl RedbEngine {
             name: name.to_owned(),
             file,
             usage,
-            poison: Poison::default(),
             failure,
-            database: Some(database),
-            snapshot: RwLock::new(Some(snapshot)),
+            snapshot: RwLock::new(snapshot),
+            database,
         };
 
         // A compaction that gave up has filled holes with pages that nothing refers to.
@@ -116,20 +118,20 @@ impl RedbEngine {
         Ok(engine)
     }
 
-    /// Runs `work` with redb, unless an earlier call failed.
+    /// Runs `work` with redb.
     fn attempt<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, EngineError> {
-        self.poison.guard(|| match (attempt(&self.name, work), self.failure.get()) {
+        work().map_err(|error| match (error, self.failure.get()) {
             // redb reported the first error to another thread, whose result may arrive later.
-            (Err(error), Some(first)) if is_previous_io_error(&error) => {
-                Err(EngineError::Poisoned { first: first.clone() })
+            (redb::Error::PreviousIo, Some(first)) => {
+                EngineError::Poisoned { first: first.clone() }
             }
-            (result, _) => result,
+            (error, _) => translate(&self.name, error),
         })
     }
 
     /// The snapshot that readers use. A reader holds the lock while it reads, so that no reader is
     /// the last to drop the snapshot.
-    fn read_snapshot(&self) -> RwLockReadGuard<'_, Option<Snapshot>> {
+    fn read_snapshot(&self) -> RwLockReadGuard<'_, Snapshot> {
         self.snapshot.read()
     }
 
@@ -137,11 +139,11 @@ impl RedbEngine {
     /// ends its transaction before it releases its pages, and a commit in between would treat one
     /// of them as free.
     fn replace_snapshot(&self, next: Snapshot) {
-        *self.snapshot.write() = Some(next);
+        *self.snapshot.write() = next;
     }
 
     fn commit(&self, changes: &[Change]) -> Result<(), redb::Error> {
-        let database = self.database.as_ref().ok_or(redb::Error::DatabaseClosed)?;
+        let database = &self.database;
         let mut transaction = database.begin_write()?;
         transaction.set_quick_repair(true);
 
@@ -241,11 +243,6 @@ fn open_blocks(file: &Arc<dyn File>, origin: Origin) -> Result<Blocks, redb::Err
     Ok(blocks)
 }
 
-/// Whether redb reports only that an earlier call failed.
-fn is_previous_io_error(error: &EngineError) -> bool {
-    matches!(error, EngineError::Redb { source, .. } if matches!(**source, redb::Error::PreviousIo))
-}
-
 /// The first snapshot. Creates the table if it is missing.
 fn first_snapshot(database: &Database) -> Result<Snapshot, redb::Error> {
     match database.begin_read()?.open_table(TABLE) {
@@ -260,38 +257,26 @@ fn first_snapshot(database: &Database) -> Result<Snapshot, redb::Error> {
     Ok(database.begin_read()?.open_table(TABLE)?)
 }
 
-/// Runs `work` with redb. If redb panics on unexpected content of its file, that becomes an error.
+/// Runs `work` with redb, before the engine exists.
 fn attempt<T>(name: &str, work: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, EngineError> {
-    match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(result) => result.map_err(|error| translate(name, error)),
-        Err(panic) => {
-            let message = panic.downcast_ref::<String>().map(String::as_str);
-            let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(damaged(name, message.unwrap_or("redb panicked")))
-        }
-    }
+    work().map_err(|error| translate(name, error))
 }
 
 fn translate(name: &str, error: redb::Error) -> EngineError {
     match error {
         redb::Error::Io(source) => match source.kind() {
-            ErrorKind::InvalidData | ErrorKind::UnexpectedEof => damaged(name, source),
+            ErrorKind::InvalidData | ErrorKind::UnexpectedEof => EngineError::damaged(name, source),
             _ => FsError { doing: "use the engine's file", source }.into(),
         },
-        redb::Error::Corrupted(found) => damaged(name, found),
-        error => EngineError::Redb { file: name.to_owned(), source: Box::new(error) },
+        redb::Error::Corrupted(found) => EngineError::damaged(name, found),
+        error => EngineError::library(format!("{name}: {error}")),
     }
-}
-
-fn damaged(name: &str, found: impl ToString) -> EngineError {
-    EngineError::Damaged { file: name.to_owned(), found: found.to_string() }
 }
 
 impl Engine for RedbEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.attempt(|| {
-            let guard = self.read_snapshot();
-            let snapshot = guard.as_ref().ok_or(redb::Error::DatabaseClosed)?;
+            let snapshot = self.read_snapshot();
             let value = snapshot.get(key)?;
             Ok(value.map(|value| Bytes::copy_from_slice(value.value())))
         })
@@ -299,15 +284,12 @@ impl Engine for RedbEngine {
 
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError> {
         self.attempt(|| {
+            let snapshot = self.read_snapshot();
             let mut page = Page::new(bytes_max);
-            if keys.start < keys.end {
-                let guard = self.read_snapshot();
-                let snapshot = guard.as_ref().ok_or(redb::Error::DatabaseClosed)?;
-                for pair in snapshot.range::<&[u8]>(keys)? {
-                    let (key, value) = pair?;
-                    if !page.take(key.value(), value.value()) {
-                        break;
-                    }
+            for pair in snapshot.range::<&[u8]>(keys)? {
+                let (key, value) = pair?;
+                if !page.take(key.value(), value.value()) {
+                    break;
                 }
             }
             Ok(page.pairs)
@@ -315,7 +297,11 @@ impl Engine for RedbEngine {
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        self.attempt(|| if changes.is_empty() { Ok(()) } else { self.commit(&changes) })
+        self.attempt(|| self.commit(&changes))
+    }
+
+    fn bytes_on_disk(&self) -> Result<u64, EngineError> {
+        Ok(self.usage.bytes())
     }
 
     fn reclaim(&self, _: u64) -> Result<Reclaimed, EngineError> {
@@ -325,23 +311,14 @@ impl Engine for RedbEngine {
         })
     }
 
-    fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.attempt(|| Ok(self.usage.bytes()))
+    /// Holes take no space.
+    fn rewrite_bytes(&self, _: u64) -> u64 {
+        0
     }
-}
 
-impl Drop for RedbEngine {
-    /// Closes the database. That is a commit, which may find damage like any other.
-    fn drop(&mut self) {
-        let database = self.database.take();
-        *self.snapshot.get_mut() = None;
-
-        let closed = attempt(&self.name, || {
-            drop(database);
-            Ok(())
-        });
-        // All acknowledged writes are durable, and the next open will report any damage.
-        drop(closed);
+    /// The tree copies a whole page for each changed pair, however small.
+    fn copied_bytes(&self, engine_bytes: u64, pairs: u64, _: u64) -> u64 {
+        engine_bytes.min(pairs * blocks::BLOCK_BYTES)
     }
 }
 

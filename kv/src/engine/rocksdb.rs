@@ -14,8 +14,7 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
-use super::poison::Poison;
-use super::{Change, Engine, EngineConfig, EngineError, EngineKind, Page, Pair, Reclaimed};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::DiskSpace;
 
 /// Size in bytes at which a memtable is flushed, if the end of a write does not flush it earlier.
@@ -35,17 +34,18 @@ const FILES_PER_DISK: u64 = 256;
 const FILE_BYTES_MIN: u64 = 256 * 1024;
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-pub(super) struct RocksdbEngine {
-    poison: Poison,
+/// RocksDB merges at most about 25 files of 64 MiB at a time.
+const COMPACTION_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+
+struct RocksdbEngine {
     database: DB,
 }
 
-impl RocksdbEngine {
-    pub(super) fn open(
-        config: EngineConfig,
-        dir: &Path,
-        disk: Option<DiskSpace>,
-    ) -> Result<Self, EngineError> {
+pub(super) fn open(
+    dir: &Path,
+    disk: Option<DiskSpace>,
+    config: EngineConfig,
+) -> Result<Box<dyn Engine>, EngineError> {
         let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
@@ -74,57 +74,60 @@ impl RocksdbEngine {
         options.set_max_manifest_file_size(file_bytes as usize);
         options.set_manifest_preallocation_size(0);
 
-        Ok(Self { poison: Poison::default(), database: DB::open(&options, dir)? })
+    Ok(Box::new(RocksdbEngine { database: DB::open(&options, dir)? }))
+}
+
+impl From<rocksdb::Error> for EngineError {
+    fn from(error: rocksdb::Error) -> Self {
+        Self::library(error)
     }
 }
 
 impl Engine for RocksdbEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.poison.guard(|| {
-            let value = self.database.get_pinned(key)?;
-            Ok(value.map(|value| Bytes::copy_from_slice(&value)))
-        })
+        let value = self.database.get_pinned(key)?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError> {
-        self.poison.guard(|| {
-            let mut page = Page::new(bytes_max);
-            if keys.start < keys.end {
-                let mut options = ReadOptions::default();
-                options.set_iterate_range(keys);
-                let mut pairs = self.database.raw_iterator_opt(options);
-                pairs.seek_to_first();
-                while pairs.item().is_some_and(|(key, value)| page.take(key, value)) {
-                    pairs.next();
-                }
-                pairs.status()?;
-            }
-            Ok(page.pairs)
-        })
+        let mut options = ReadOptions::default();
+        options.set_iterate_range(keys);
+        let mut pairs = self.database.raw_iterator_opt(options);
+
+        let mut page = Page::new(bytes_max);
+        pairs.seek_to_first();
+        while pairs.item().is_some_and(|(key, value)| page.take(key, value)) {
+            pairs.next();
+        }
+        pairs.status()?;
+        Ok(page.pairs)
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        self.poison.guard(|| {
-            let mut batch = WriteBatch::default();
-            for Change { key, value } in changes {
-                match value {
-                    Some(value) => batch.put(key, value),
-                    None => batch.delete(key),
-                }
+        let mut batch = WriteBatch::default();
+        for Change { key, value } in changes {
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
             }
+        }
 
-            let mut write_options = WriteOptions::default();
-            write_options.disable_wal(true);
-            self.database.write_opt(batch, &write_options)?;
+        let mut write_options = WriteOptions::default();
+        write_options.disable_wal(true);
+        self.database.write_opt(batch, &write_options)?;
 
-            let mut flush_options = FlushOptions::default();
-            flush_options.set_wait(true);
-            Ok(self.database.flush_opt(&flush_options)?)
-        })
+        let mut flush_options = FlushOptions::default();
+        flush_options.set_wait(true);
+        Ok(self.database.flush_opt(&flush_options)?)
+    }
+
+    fn bytes_on_disk(&self) -> Result<u64, EngineError> {
+        let files = self.database.live_files()?;
+        Ok(files.iter().map(|file| file.size as u64).sum())
     }
 
     fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
-        if room_bytes < EngineKind::Rocksdb.rewrite_bytes(self.bytes_on_disk()?) {
+        if room_bytes < self.rewrite_bytes(self.bytes_on_disk()?) {
             return Ok(Reclaimed::NeedsCopy);
         }
 
@@ -133,10 +136,7 @@ impl Engine for RocksdbEngine {
         Ok(Reclaimed::InPlace)
     }
 
-    fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.poison.guard(|| {
-            let files = self.database.live_files()?;
-            Ok(files.iter().map(|file| file.size as u64).sum())
-        })
+    fn rewrite_bytes(&self, engine_bytes: u64) -> u64 {
+        engine_bytes.min(COMPACTION_BYTES_MAX)
     }
 }

@@ -9,7 +9,7 @@
 //! nor the cache of the drive. So this engine syncs sled's files itself.
 //!
 //! After a disk error, closing sled may block permanently on data that it could not write. So a
-//! separate thread closes a poisoned engine.
+//! separate thread closes an engine that has failed.
 
 use std::fs::{self, File};
 use std::io;
@@ -23,8 +23,8 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
-use super::poison::Poison;
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
+use crate::fs::DiskSpace;
 
 /// Timeout for the end of an earlier instance's threads.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
@@ -43,10 +43,8 @@ const LOG: &str = "db";
 const CONFIG: &str = "conf";
 const BLOBS: &str = "blobs";
 
-pub(super) struct SledEngine {
-    poison: Poison,
-    /// `None` only in `drop`, which closes the database.
-    database: Option<Db>,
+struct SledEngine {
+    database: Db,
     /// Held by readers, and by the writer while it changes the tree.
     batch: RwLock<()>,
     dir: PathBuf,
@@ -54,41 +52,50 @@ pub(super) struct SledEngine {
     synced_blobs: AtomicU64,
 }
 
-impl SledEngine {
-    pub(super) fn open(config: EngineConfig, dir: &Path) -> Result<Self, EngineError> {
-        let sled_config = Config::new()
-            .path(dir)
-            .cache_capacity(config.cache_bytes)
-            .segment_size(SEGMENT_BYTES)
-            // Each write flushes explicitly.
-            .flush_every_ms(None);
+pub(super) fn open(
+    dir: &Path,
+    _: Option<DiskSpace>,
+    config: EngineConfig,
+) -> Result<Box<dyn Engine>, EngineError> {
+    let sled_config = Config::new()
+        .path(dir)
+        .cache_capacity(config.cache_bytes)
+        .segment_size(SEGMENT_BYTES)
+        // Each write flushes explicitly.
+        .flush_every_ms(None);
 
-        let engine = Self {
-            poison: Poison::default(),
-            database: Some(open_when_closed(&sled_config)?),
-            batch: RwLock::new(()),
-            dir: dir.to_owned(),
-            synced_blobs: AtomicU64::new(0),
-        };
+    let engine = SledEngine {
+        database: open_when_closed(&sled_config)?,
+        batch: RwLock::new(()),
+        dir: dir.to_owned(),
+        synced_blobs: AtomicU64::new(0),
+    };
 
-        // After a kill, sled may have recovered a batch that is not durable yet.
-        engine.make_durable()?;
-        sync(&dir.join(CONFIG)).and_then(|()| sync(dir)).map_err(sled::Error::Io)?;
-        Ok(engine)
+    // After a kill, sled may have recovered a batch that is not durable yet.
+    engine.make_durable()?;
+    sync(&dir.join(CONFIG)).and_then(|()| sync(dir))?;
+    Ok(Box::new(engine))
+}
+
+impl From<sled::Error> for EngineError {
+    fn from(error: sled::Error) -> Self {
+        Self::library(error)
     }
+}
 
+impl SledEngine {
     /// Syncs the blobs, flushes, and syncs the log. The blobs go first: the flush completes the
     /// batch that refers to them, and removes the blobs that they replace.
     fn make_durable(&self) -> Result<(), sled::Error> {
         self.sync_new_blobs()?;
-        self.database().flush()?;
+        self.database.flush()?;
         Ok(sync(&self.dir.join(LOG))?)
     }
 
     /// Fills the current segment of the log. sled removes a replaced blob only after that, and one
     /// segment can refer to thousands of them.
     fn release_blobs(&self) -> Result<(), sled::Error> {
-        let padding = self.database().open_tree(PADDING_TREE)?;
+        let padding = self.database.open_tree(PADDING_TREE)?;
 
         // A segment is closed when the header of a later one says that it is durable.
         for _ in 0..3 {
@@ -125,19 +132,6 @@ impl SledEngine {
         }
         Ok(())
     }
-
-    fn database(&self) -> &Db {
-        self.database.as_ref().expect("the database is open until the drop")
-    }
-}
-
-impl Drop for SledEngine {
-    fn drop(&mut self) {
-        let database = self.database.take();
-        if self.poison.is_poisoned() {
-            thread::spawn(move || drop(database));
-        }
-    }
 }
 
 fn sync(path: &Path) -> io::Result<()> {
@@ -169,57 +163,54 @@ fn open_when_closed(config: &Config) -> Result<Db, sled::Error> {
 
 impl Engine for SledEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.poison.guard(|| {
-            let value = self.database().get(key)?;
-            Ok(value.map(|value| Bytes::copy_from_slice(&value)))
-        })
+        let value = self.database.get(key)?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError> {
-        self.poison.guard(|| {
-            let mut page = Page::new(bytes_max);
-            if keys.start < keys.end {
-                let _batch = self.batch.read();
-                for pair in self.database().range(keys) {
-                    let (key, value) = pair?;
-                    if !page.take(&key, &value) {
-                        break;
-                    }
-                }
+        let _batch = self.batch.read();
+        let mut page = Page::new(bytes_max);
+        for pair in self.database.range(keys) {
+            let (key, value) = pair?;
+            if !page.take(&key, &value) {
+                break;
             }
-            Ok(page.pairs)
-        })
+        }
+        Ok(page.pairs)
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        self.poison.guard(|| {
-            let mut batch = Batch::default();
-            for Change { key, value } in changes {
-                match value {
-                    Some(value) => batch.insert(&key[..], &value[..]),
-                    None => batch.remove(&key[..]),
-                }
+        let mut batch = Batch::default();
+        for Change { key, value } in changes {
+            match value {
+                Some(value) => batch.insert(&key[..], &value[..]),
+                None => batch.remove(&key[..]),
             }
+        }
 
-            let exclusive = self.batch.write();
-            self.database().apply_batch(batch)?;
-            drop(exclusive);
+        let exclusive = self.batch.write();
+        self.database.apply_batch(batch)?;
+        drop(exclusive);
 
-            let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
-            self.make_durable()?;
-            if self.synced_blobs.load(Ordering::Relaxed) > blobs_before {
-                self.release_blobs()?;
-            }
-            Ok(())
-        })
-    }
-
-    /// sled has no call that compacts its files.
-    fn reclaim(&self, _: u64) -> Result<Reclaimed, EngineError> {
-        self.poison.guard(|| Ok(Reclaimed::NeedsCopy))
+        let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
+        self.make_durable()?;
+        if self.synced_blobs.load(Ordering::Relaxed) > blobs_before {
+            self.release_blobs()?;
+        }
+        Ok(())
     }
 
     fn bytes_on_disk(&self) -> Result<u64, EngineError> {
-        self.poison.guard(|| Ok(self.database().size_on_disk()?))
+        Ok(self.database.size_on_disk()?)
+    }
+
+    /// sled copies a page when it merges its changes and when it splits it, and frees the copies
+    /// only after the batch. In a large engine they fit into `rewrite_bytes`.
+    fn copied_bytes(&self, engine_bytes: u64, _: u64, batch_bytes: u64) -> u64 {
+        (2 * batch_bytes).saturating_sub(engine_bytes)
+    }
+
+    fn abandon(self: Box<Self>) {
+        thread::spawn(move || drop(self));
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::{File, FileSystem};
 
 /// Suffix of a file's name until the file is complete.
-pub(crate) const UNFINISHED: &str = ".new";
+pub const UNFINISHED: &str = ".new";
 
 /// Maximum size in bytes of one read or write of a copy.
 const COPY_BYTES: usize = 1024 * 1024;

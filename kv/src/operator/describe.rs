@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::coordination::registry::DiskRecord;
 use crate::data_dir::{self, DataDirError};
-use crate::engine::EngineConfig;
+use crate::engine::{EngineConfig, EngineKind};
 use crate::error::NodeError;
 use crate::fs::FileSystem;
 use crate::stored_records::Known;
@@ -33,11 +33,12 @@ pub struct Description {
 }
 
 impl Description {
-    /// Describes the directory of a stopped node. `seed` gives an id to a disk that has none.
+    /// Describes the directory of a stopped node, which has one of these engines. `seed` gives an
+    /// id to a disk that has none.
     ///
     /// # Errors
     /// Fails if the node is running or its directory cannot be read.
-    pub async fn of(directory: &Arc<dyn FileSystem>, seed: u64) -> Result<Self, NodeError> {
+    pub async fn of(directory: &Arc<dyn FileSystem>, engines: &[EngineKind], seed: u64) -> Result<Self, NodeError> {
         let files = directory.as_ref();
         let (_lock, node) = data_dir::claim_as_owner(files).await?;
         let identity = data_dir::disk(files, seed).await?;
@@ -47,7 +48,7 @@ impl Description {
         // A node stores records once it is registered. Before that, it has not compared its disk
         // with the one that it had (R40).
         let is_unchecked = known == Known::default();
-        let (log_names, slots) = replay(directory, &log)?;
+        let (log_names, slots) = replay(directory, engines, &log)?;
 
         Ok(Self {
             node,
@@ -70,9 +71,10 @@ impl Description {
 /// The versions of the entries and the states of the slots, by the engine and the whole log.
 fn replay(
     directory: &Arc<dyn FileSystem>,
+    engines: &[EngineKind],
     log: &Inspection,
 ) -> Result<(LogEpochs, SlotTable), NodeError> {
-    let position = match integrity::check(directory.as_ref())? {
+    let position = match integrity::check(directory.as_ref(), engines)? {
         Some(generation) => store::inspect(directory, generation, EngineConfig::default())?.0,
         None => store::Position::default(), // The node has never applied an entry.
     };

@@ -26,10 +26,10 @@ pub enum StoreError {
     Malformed { what: &'static str },
     /// The directory was written with another engine.
     #[error(
-        "{dir} holds engine {held}, not {wanted}; start the node with `--engine {held}`, or \
+        "{dir} holds engine {held}, not {wanted}; start the node without naming an engine, or \
          migrate the directory: `kv data migrate --to {wanted} {dir}`"
     )]
-    OtherEngine { dir: String, held: EngineKind, wanted: EngineKind },
+    OtherEngine { dir: String, held: String, wanted: EngineKind },
     /// A file that the directory must have is missing.
     #[error(
         "{dir} lacks `{file}`: it was removed, or the directory is a partial copy; restore the \

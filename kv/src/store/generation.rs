@@ -13,12 +13,14 @@ use serde::{Deserialize, Serialize};
 use super::loading::Loader;
 use super::rows::{self, Position};
 use super::{StoreError, loading};
-use crate::engine::{self, Engine, EngineKind};
+use crate::engine::{self, Digest, Engine, EngineKind};
 use crate::fs::{Context as _, File, FileSystem, files};
 
 const POINTER: &str = "engine";
 const PREFIX: &str = "engine-";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// The format before 0.5, whose engines have no digest. Such a version would leave one outdated.
+const FORMAT_WITHOUT_DIGEST: u32 = 1;
 
 /// One generation of engine files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,21 +51,22 @@ impl Generation {
         Self { kind, number: self.number + 1 }
     }
 
-    /// Opens the existing engine of this generation.
-    pub(super) fn engine(
+    /// Opens the engine of this generation, which is the current one.
+    fn engine(
         self,
         file_system: &Arc<dyn FileSystem>,
         config: engine::EngineConfig,
     ) -> Result<Arc<dyn Engine>, StoreError> {
         self.check(file_system.as_ref())?;
-        Ok(engine::open(self.kind, config, file_system, &self.name())?)
+        let digest = expected_digest(file_system.as_ref())?;
+        Ok(engine::open_with(digest, self.kind, config, file_system, &self.name())?)
     }
 
     /// Fails if the engine of this existing generation is missing.
     pub(crate) fn check(self, file_system: &dyn FileSystem) -> Result<(), StoreError> {
         let name = self.name();
-        if !engine::is_there(self.kind, file_system, &name)? {
-            let [file, _] = engine::files(self.kind, &name);
+        if !self.kind.is_there(file_system, &name)? {
+            let [file, _] = self.kind.files(&name);
             return Err(StoreError::Missing { dir: file_system.describe(), file });
         }
         Ok(())
@@ -80,28 +83,53 @@ impl Generation {
     }
 }
 
-/// The current generation, if there is one.
+/// The current generation, if there is one. Its engine is one of `known`.
 ///
 /// # Errors
-/// Fails if the file that names the generation is unreadable or has a newer format.
-pub fn current(file_system: &dyn FileSystem) -> Result<Option<Generation>, StoreError> {
-    let bytes = files::read(file_system, POINTER).context("read the name of the current engine")?;
-    let Some(bytes) = bytes else {
-        return Ok(None);
-    };
-
-    let dir = || file_system.describe();
-    let unreadable = |why| StoreError::Pointer { dir: dir(), file: POINTER, why };
-    let pointer: Pointer = serde_json::from_slice(&bytes).map_err(unreadable)?;
-    if pointer.format > FORMAT {
-        return Err(StoreError::Newer { dir: dir(), format: pointer.format });
-    }
-
-    let kind = pointer
-        .engine
-        .parse::<EngineKind>()
-        .map_err(|unknown| unreadable(serde::de::Error::custom(unknown)))?;
+/// Fails if the file that names the generation is unreadable, has a newer format, or names another
+/// engine.
+pub fn current(
+    file_system: &dyn FileSystem,
+    known: &[EngineKind],
+) -> Result<Option<Generation>, StoreError> {
+    let Some(pointer) = read_pointer(file_system)? else { return Ok(None) };
+    let kind = EngineKind::named(&pointer.engine, known)
+        .map_err(|unknown| unreadable(file_system, serde::de::Error::custom(unknown)))?;
     Ok(Some(Generation { kind, number: pointer.generation }))
+}
+
+/// The current generation, if there is one. Fails if its engine is not the wanted one.
+pub(crate) fn current_of(
+    file_system: &dyn FileSystem,
+    wanted: EngineKind,
+) -> Result<Option<Generation>, StoreError> {
+    let Some(pointer) = read_pointer(file_system)? else { return Ok(None) };
+    if pointer.engine != wanted.name() {
+        let dir = file_system.describe();
+        return Err(StoreError::OtherEngine { dir, held: pointer.engine, wanted });
+    }
+    Ok(Some(Generation { kind: wanted, number: pointer.generation }))
+}
+
+fn read_pointer(file_system: &dyn FileSystem) -> Result<Option<Pointer>, StoreError> {
+    let bytes = files::read(file_system, POINTER).context("read the name of the current engine")?;
+    let Some(bytes) = bytes else { return Ok(None) };
+
+    let pointer: Pointer =
+        serde_json::from_slice(&bytes).map_err(|why| unreadable(file_system, why))?;
+    if pointer.format > FORMAT {
+        return Err(StoreError::Newer { dir: file_system.describe(), format: pointer.format });
+    }
+    Ok(Some(pointer))
+}
+
+fn unreadable(file_system: &dyn FileSystem, why: serde_json::Error) -> StoreError {
+    StoreError::Pointer { dir: file_system.describe(), file: POINTER, why }
+}
+
+fn expected_digest(file_system: &dyn FileSystem) -> Result<Digest, StoreError> {
+    let format = read_pointer(file_system)?.map(|pointer| pointer.format);
+    Ok(if format == Some(FORMAT_WITHOUT_DIGEST) { Digest::Missing } else { Digest::Required })
 }
 
 /// The position of a generation's engine, and its size on disk in bytes. The engine must not be
@@ -127,15 +155,8 @@ pub(super) async fn open_or_begin(
     config: engine::EngineConfig,
     is_kept: bool,
 ) -> Result<(Generation, Arc<dyn Engine>), StoreError> {
-    let found = current(file_system.as_ref())?;
+    let found = current_of(file_system.as_ref(), kind)?;
     let generation = match found {
-        Some(held) if held.kind != kind => {
-            return Err(StoreError::OtherEngine {
-                dir: file_system.describe(),
-                held: held.kind,
-                wanted: kind,
-            });
-        }
         Some(held) if is_kept => held,
         Some(held) => held.next(kind),
         None => Generation { kind, number: 1 },
@@ -149,6 +170,12 @@ pub(super) async fn open_or_begin(
         make_current(file_system, generation).await?;
         engine
     };
+
+    // Any batch stores the digest. Only then may the file require one.
+    if expected_digest(file_system.as_ref())? == Digest::Missing {
+        engine.write(Vec::new())?;
+        make_current(file_system, generation).await?;
+    }
 
     discard_others(file_system, generation)?;
     Ok((generation, engine))
@@ -203,10 +230,7 @@ pub fn engine_files(file_system: &dyn FileSystem) -> Result<Vec<String>, StoreEr
 }
 
 /// Removes the files of a generation, if there are any.
-///
-/// # Errors
-/// Fails if the file system fails.
-pub fn discard(
+pub(super) fn discard(
     file_system: &Arc<dyn FileSystem>,
     generation: Generation,
 ) -> Result<(), StoreError> {
@@ -240,20 +264,17 @@ pub struct Migration {
     pub pairs: u64,
 }
 
-/// Changes the engine of a directory that no node uses. Returns `None` if there is no store. After
-/// a crash the directory has either the old engine or the new one, complete in both cases.
+/// Changes the engine of a directory that no node uses. `from` is its current generation. After a
+/// crash the directory has either the old engine or the new one, complete in both cases.
 ///
 /// # Errors
 /// Fails if the file system or the engine fails, or if the stored data is damaged.
 pub async fn migrate(
     file_system: &Arc<dyn FileSystem>,
+    from: Generation,
     kind: EngineKind,
     config: engine::EngineConfig,
-) -> Result<Option<Migration>, StoreError> {
-    let Some(from) = current(file_system.as_ref())? else {
-        return Ok(None);
-    };
-
+) -> Result<Migration, StoreError> {
     discard_others(file_system, from)?;
     let old = from.engine(file_system, config)?;
     let to = from.next(kind);
@@ -272,5 +293,5 @@ pub async fn migrate(
 
     make_current(file_system, to).await?;
     discard_others(file_system, to)?;
-    Ok(Some(Migration { from, to, pairs }))
+    Ok(Migration { from, to, pairs })
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::loading::{self, Loader};
 use super::{Generation, Reserve, Store, StoreError, generation, rows};
-use crate::engine::{Engine, EngineConfig, EngineKind, Reclaimed};
+use crate::engine::{Engine, EngineConfig, Reclaimed};
 use crate::fs::FileSystem;
 
 /// Bytes that a pair takes in any engine, beside its key and value.
@@ -50,9 +50,9 @@ impl Reclaim {
     ) -> Result<(Option<Replacement>, u64), StoreError> {
         let room = file_system.disk_space().map_or(0, |disk| disk.free.saturating_sub(reserve.0));
 
-        // redb writes nothing for this, so any gain is worth it.
-        let is_worth_it =
-            self.generation.kind == EngineKind::Redb || self.is_worth_a_rewrite(reserve)?;
+        // If the engine writes nothing for this, any gain is worth it.
+        let is_free = self.engine.rewrite_bytes(self.engine.bytes_on_disk()?) == 0;
+        let is_worth_it = is_free || self.is_worth_a_rewrite(reserve)?;
         let needs_copy = is_worth_it && self.engine.reclaim(room)? == Reclaimed::NeedsCopy;
         let replacement = if needs_copy { self.copy(file_system, reserve)? } else { None };
 

@@ -245,6 +245,21 @@ impl Reader {
     }
 }
 
+/// A snapshot in a new engine. The engine stays open, because opening it would read it all again.
+pub struct Loaded {
+    pub generation: Generation,
+    pub position: Position,
+    pub(super) engine: Arc<dyn Engine>,
+}
+
+impl Loaded {
+    /// Closes the engine, and removes its files.
+    pub(crate) fn discard(self, file_system: &Arc<dyn FileSystem>) -> Result<(), StoreError> {
+        drop(self.engine);
+        generation::discard(file_system, self.generation)
+    }
+}
+
 /// Loads a snapshot into a new engine, which is not the current one yet. The engine is durable when
 /// the function returns.
 ///
@@ -257,7 +272,7 @@ pub fn load(
     into: Generation,
     config: engine::EngineConfig,
     reserve: Reserve,
-) -> Result<Position, StoreError> {
+) -> Result<Loaded, StoreError> {
     let file = file_system.open(&snapshot.name).context("read a snapshot")?;
     let mut reader = Reader::open(file, &snapshot.name)?;
     if reader.at() != snapshot.at {
@@ -274,5 +289,8 @@ pub fn load(
     loaded?;
 
     let position = rows::position(engine.as_ref())?;
-    if position.names.end() == snapshot.at { Ok(position) } else { Err(reader.damaged()) }
+    if position.names.end() != snapshot.at {
+        return Err(reader.damaged());
+    }
+    Ok(Loaded { generation: into, position, engine })
 }

@@ -20,23 +20,17 @@ struct Dir {
 }
 
 fn dir(kind: EngineKind) -> Dir {
-    match kind {
-        EngineKind::Memory | EngineKind::Redb => {
-            Dir { files: Arc::new(MemoryFileSystem::default()), _on_disk: None }
-        }
-        EngineKind::Sled | EngineKind::Rocksdb => {
-            let on_disk = tempfile::tempdir().unwrap();
-            Dir {
-                files: Arc::new(OsFileSystem::open(on_disk.path()).unwrap()),
-                _on_disk: Some(on_disk),
-            }
-        }
+    if !kind.needs_real_dir() {
+        return Dir { files: Arc::new(MemoryFileSystem::default()), _on_disk: None };
     }
+
+    let on_disk = tempfile::tempdir().unwrap();
+    Dir { files: Arc::new(OsFileSystem::open(on_disk.path()).unwrap()), _on_disk: Some(on_disk) }
 }
 
 fn kinds() -> Vec<EngineKind> {
-    let is_built = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
-    EngineKind::ALL.iter().copied().filter(is_built).collect()
+    let is_built = |kind: &EngineKind| *kind != EngineKind::ROCKSDB || cfg!(feature = "rocksdb");
+    EngineKind::BUILT_IN.iter().copied().filter(is_built).collect()
 }
 
 async fn open(dir: &Dir, kind: EngineKind) -> Store {
@@ -192,8 +186,8 @@ async fn equal_contents_have_equal_digests_wherever_they_lie() {
 
     let mut digests = std::collections::BTreeSet::new();
     for other in others {
-        let dir = dir(EngineKind::Memory);
-        let mut store = open(&dir, EngineKind::Memory).await;
+        let dir = dir(EngineKind::MEMORY);
+        let mut store = open(&dir, EngineKind::MEMORY).await;
         apply(&mut store, other, 0);
         digests.insert(digest_of(&store));
     }
@@ -279,10 +273,10 @@ async fn the_oldest_deletes_are_forgotten_first() {
 
 #[tokio::test]
 async fn unfenced_store_is_volatile_and_can_rewind() {
-    let dir = dir(EngineKind::Redb);
+    let dir = dir(EngineKind::REDB);
     let open = async || {
         let config = StoreConfig::default();
-        Store::open(&dir.files, EngineKind::Redb, config, false).await.unwrap()
+        Store::open(&dir.files, EngineKind::REDB, config, false).await.unwrap()
     };
     let mut store = open().await;
     apply(&mut store, vec![set(1, 1, "a", "one")], 1);
@@ -301,8 +295,8 @@ async fn unfenced_store_is_volatile_and_can_rewind() {
 
 #[tokio::test]
 async fn a_dir_keeps_its_engine_until_it_is_migrated() {
-    let dir = dir(EngineKind::Sled);
-    let mut store = open(&dir, EngineKind::Redb).await;
+    let dir = dir(EngineKind::SLED);
+    let mut store = open(&dir, EngineKind::REDB).await;
     apply(&mut store, vec![set(1, 1, "a", "one"), delete(1, 2, "b")], 9);
     checkpoint(&mut store);
     let digest = digest_of(&store);
@@ -310,13 +304,14 @@ async fn a_dir_keeps_its_engine_until_it_is_migrated() {
     drop(store);
 
     let config = StoreConfig::default();
-    let refused = Store::open(&dir.files, EngineKind::Sled, config, true).await;
+    let refused = Store::open(&dir.files, EngineKind::SLED, config, true).await;
     let refused = refused.err().unwrap().to_string();
     assert!(refused.contains("kv data migrate --to sled"), "{refused}");
 
-    for kind in [EngineKind::Sled, EngineKind::Memory, EngineKind::Redb] {
-        let done = migrate(&dir.files, kind, engine::EngineConfig::default()).await;
-        assert_eq!(done.unwrap().unwrap().pairs, 4, "two rows, a delete, a position");
+    for kind in [EngineKind::SLED, EngineKind::MEMORY, EngineKind::REDB] {
+        let from = current_generation(dir.files.as_ref(), EngineKind::BUILT_IN).unwrap().unwrap();
+        let done = migrate(&dir.files, from, kind, engine::EngineConfig::default()).await;
+        assert_eq!(done.unwrap().pairs, 4, "two rows, a delete, a position");
         let store = open(&dir, kind).await;
         assert_eq!((digest_of(&store), store.applied()), (digest, applied));
         let files = dir.files.list("").unwrap();
@@ -331,13 +326,13 @@ async fn malformed_or_newer_pointer_is_refused() {
         ("", "unreadable"),
         ("{", "unreadable"),
         (r#"{"format": 1, "engine": "rocks", "generation": 1}"#, "rocks"),
-        (r#"{"format": 2, "what": 7}"#, "format 2"),
+        (r#"{"format": 3, "what": 7}"#, "format 3"),
     ] {
-        let dir = dir(EngineKind::Memory);
+        let dir = dir(EngineKind::MEMORY);
         let file = dir.files.open("engine").unwrap();
         file.write_at(0, content.as_bytes()).unwrap();
 
-        let refused = current_generation(dir.files.as_ref());
+        let refused = current_generation(dir.files.as_ref(), EngineKind::BUILT_IN);
         let refused = refused.unwrap_err().to_string();
         assert!(refused.contains(expected), "{refused}");
     }
@@ -370,7 +365,7 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
             let applied = store.applied();
             apply(&mut store, vec![set(1, 201, "later", "x")], 78);
 
-            if into != kind && matches!(into, EngineKind::Sled | EngineKind::Rocksdb) {
+            if into != kind && into.needs_real_dir() {
                 continue; // They need a real directory, which this test lacks.
             }
 
@@ -378,9 +373,9 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
             let config = engine::EngineConfig::default();
             let loaded =
                 snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0)).unwrap();
-            assert_eq!(loaded, *store.durable());
+            assert_eq!(loaded.position, *store.durable());
 
-            drop(store);
+            drop((store, loaded));
             make_current_generation(&dir.files, generation).await.unwrap();
             let taken = open(&dir, into).await;
             assert_eq!((digest_of(&taken), taken.applied()), (digest, applied));
@@ -390,9 +385,9 @@ async fn a_snapshot_is_the_store_at_its_last_checkpoint_whatever_engine_takes_it
 
 #[tokio::test]
 async fn store_continues_after_installing_a_snapshot() {
-    let (ahead, _, snapshot) = snapshotted(EngineKind::Redb).await;
-    let behind = dir(EngineKind::Redb);
-    let mut store = open(&behind, EngineKind::Redb).await;
+    let (ahead, _, snapshot) = snapshotted(EngineKind::REDB).await;
+    let behind = dir(EngineKind::REDB);
+    let mut store = open(&behind, EngineKind::REDB).await;
     apply(&mut store, vec![set(1, 1, "stale", "x")], 1);
 
     let from = ahead.files.open(&snapshot.name).unwrap();
@@ -401,17 +396,17 @@ async fn store_continues_after_installing_a_snapshot() {
     from.read_at(0, &mut bytes).unwrap();
     to.write_at(0, &bytes).unwrap();
 
-    let generation = store.generation().next(EngineKind::Redb);
+    let generation = store.generation().next(EngineKind::REDB);
     let config = engine::EngineConfig::default();
-    snapshot::load(&behind.files, &snapshot, generation, config, Reserve(0)).unwrap();
-    store.switch(&behind.files, generation).await.unwrap();
+    let loaded = snapshot::load(&behind.files, &snapshot, generation, config, Reserve(0)).unwrap();
+    store.switch(&behind.files, loaded).await.unwrap();
     assert_eq!(store.applied().version.offset, Offset(200));
     assert_eq!(found(&store, "stale"), None);
 
     apply(&mut store, vec![set(1, 201, "on", "x")], 2);
 
     drop(store);
-    let store = open(&behind, EngineKind::Redb).await;
+    let store = open(&behind, EngineKind::REDB).await;
     assert_eq!(store.applied().version.offset, Offset(200), "durable at once");
     let files = behind.files.list("").unwrap();
     let engines = files.iter().filter(|name| name.starts_with("engine-"));
@@ -420,11 +415,11 @@ async fn store_continues_after_installing_a_snapshot() {
 
 #[tokio::test]
 async fn a_snapshot_that_lacks_or_changed_anything_is_refused() {
-    let (dir, store, snapshot) = snapshotted(EngineKind::Memory).await;
+    let (dir, store, snapshot) = snapshotted(EngineKind::MEMORY).await;
     let file = dir.files.open(&snapshot.name).unwrap();
     let mut whole = vec![0; snapshot.bytes as usize];
     file.read_at(0, &mut whole).unwrap();
-    let generation = store.generation().next(EngineKind::Memory);
+    let generation = store.generation().next(EngineKind::MEMORY);
     let config = engine::EngineConfig::default();
     let load = || snapshot::load(&dir.files, &snapshot, generation, config, Reserve(0));
 

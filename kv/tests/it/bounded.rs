@@ -16,10 +16,7 @@ use load::{Plan, overwrite};
 /// exceeds 4: it frees a segment only when at most half of it is alive. With values of this size it
 /// levelled off at 4.8 times the live data.
 fn times_max(kind: EngineKind) -> u64 {
-    match kind {
-        EngineKind::Sled => 6,
-        _ => 4,
-    }
+    if kind == EngineKind::SLED { 6 } else { 4 }
 }
 
 const PLAN: Plan = Plan {
@@ -47,21 +44,21 @@ async fn stays_bounded(kind: EngineKind) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_use_stays_bounded_with_memory() {
-    stays_bounded(EngineKind::Memory).await;
+    stays_bounded(EngineKind::MEMORY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_use_stays_bounded_with_redb() {
-    stays_bounded(EngineKind::Redb).await;
+    stays_bounded(EngineKind::REDB).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_use_stays_bounded_with_sled() {
-    stays_bounded(EngineKind::Sled).await;
+    stays_bounded(EngineKind::SLED).await;
 }
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_use_stays_bounded_with_rocksdb() {
-    stays_bounded(EngineKind::Rocksdb).await;
+    stays_bounded(EngineKind::ROCKSDB).await;
 }

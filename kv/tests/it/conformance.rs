@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use kv::engine::EngineKind;
-use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::os::OsFileSystem;
 use kv_conformance::fs::{HookedFileSystem, Recorder, Step};
@@ -34,40 +33,24 @@ async fn a_hooked_dir_keeps_the_contract() {
     kv_conformance::fs::check(&|| Arc::new(dir.clone())).await;
 }
 
-fn check(kind: EngineKind, file_system: Arc<dyn FileSystem>) {
-    kv_conformance::engine::check(kind, &file_system);
-    kv_conformance::engine::check_readers(kind, &file_system);
-    assert!(
-        file_system.list("").unwrap().iter().all(|name| !name.contains(kind.name())),
-        "a removed engine leaves nothing"
-    );
-}
-
-fn check_in_a_real_dir(kind: EngineKind) {
-    let dir = tempfile::tempdir().unwrap();
-    check(kind, Arc::new(OsFileSystem::open(dir.path()).unwrap()));
-}
-
 #[test]
 fn memory_keeps_the_contract() {
-    check(EngineKind::Memory, Arc::new(MemoryFileSystem::default()));
-    check_in_a_real_dir(EngineKind::Memory);
+    kv_conformance::engine::check(EngineKind::MEMORY);
 }
 
 #[test]
 fn redb_keeps_the_contract() {
-    check(EngineKind::Redb, Arc::new(MemoryFileSystem::default()));
-    check_in_a_real_dir(EngineKind::Redb);
+    kv_conformance::engine::check(EngineKind::REDB);
 }
 
 #[cfg(feature = "sled")]
 #[test]
 fn sled_keeps_the_contract() {
-    check_in_a_real_dir(EngineKind::Sled);
+    kv_conformance::engine::check(EngineKind::SLED);
 }
 
 #[cfg(feature = "rocksdb")]
 #[test]
 fn rocksdb_keeps_the_contract() {
-    check_in_a_real_dir(EngineKind::Rocksdb);
+    kv_conformance::engine::check(EngineKind::ROCKSDB);
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::engine::{Change, EngineConfig, EngineError, EngineKind, Pair, files, open};
+use kv::engine::{Change, EngineConfig, EngineError, EngineKind, Pair, open};
 use kv::fs::memory::MemoryFileSystem;
 use kv::fs::{File, FileSystem};
 use kv_conformance::engine::contents;
@@ -42,7 +42,7 @@ impl Case {
         }
         let pairs = contents(engine.as_ref());
         drop(engine);
-        let [name, _] = files(kind, "data");
+        let [name, _] = kind.files("data");
         let file = dir.open(&name).unwrap();
         Self { kind, dir, good: bytes_of(file.as_ref()), file, pairs }
     }
@@ -86,7 +86,7 @@ fn count_refusals(case: &Case, bits: impl Iterator<Item = usize>) -> usize {
             Verdict::Harmless => {}
             Verdict::Wrong => panic!("{}: bit {bit} yields a wrong answer", case.kind),
             Verdict::Refused(said) => {
-                assert!(said.contains(&files(case.kind, "data")[0]), "{said}");
+                assert!(said.contains(&case.kind.files("data")[0]), "{said}");
                 refusals += 1;
             }
         }
@@ -96,7 +96,7 @@ fn count_refusals(case: &Case, bits: impl Iterator<Item = usize>) -> usize {
 
 #[test]
 fn every_bit_of_memorys_file_counts() {
-    let case = Case::new(EngineKind::Memory);
+    let case = Case::new(EngineKind::MEMORY);
     // The file records twice how much of it is durable. If one copy is damaged, the other one is
     // used.
     let notes = 16 * 8..40 * 8;
@@ -107,7 +107,7 @@ fn every_bit_of_memorys_file_counts() {
 
 #[test]
 fn no_bit_of_redbs_file_yields_a_wrong_answer() {
-    let case = Case::new(EngineKind::Redb);
+    let case = Case::new(EngineKind::REDB);
     let header = 4096 * 8..(4096 + 64) * 8;
     let slots = header.end..(4096 + 320) * 8;
     assert!(count_refusals(&case, header) > 100);
@@ -118,7 +118,7 @@ fn no_bit_of_redbs_file_yields_a_wrong_answer() {
 
 #[test]
 fn a_file_that_was_cut_is_refused() {
-    for (kind, step) in [(EngineKind::Memory, 7), (EngineKind::Redb, 4099)] {
+    for (kind, step) in [(EngineKind::MEMORY, 7), (EngineKind::REDB, 4099)] {
         let case = Case::new(kind);
         for len in (0..case.good.len()).step_by(step) {
             let verdict = case.judge(&case.good[..len]);
@@ -129,7 +129,7 @@ fn a_file_that_was_cut_is_refused() {
 
 #[test]
 fn a_file_of_something_else_is_refused() {
-    for kind in [EngineKind::Memory, EngineKind::Redb] {
+    for kind in [EngineKind::MEMORY, EngineKind::REDB] {
         let case = Case::new(kind);
         for bytes in [vec![b'x'; 10], vec![0; 50_000], vec![b'x'; 50_000]] {
             let verdict = case.judge(&bytes);
@@ -143,19 +143,18 @@ fn a_file_of_something_else_is_refused() {
 
 #[test]
 fn a_newer_file_is_refused_as_such() {
-    let case = Case::new(EngineKind::Memory);
+    let case = Case::new(EngineKind::MEMORY);
     let mut bytes = case.good.clone();
     bytes[8] = 2;
-    let verdict = case.judge(&bytes);
-    let said = "the engine's file data.memory has format 2, but this program reads formats up to 1; run the version that wrote it";
-    assert_eq!(verdict, Verdict::Refused(said.to_owned()));
+    let Verdict::Refused(said) = case.judge(&bytes) else { panic!("it is not refused") };
+    assert!(said.contains("has format 2") && said.contains("run the version that wrote"), "{said}");
 }
 
 /// Uses the file of a process that was killed. The engine does not trust it, but repairs it, and
 /// redb may panic on its content.
 #[test]
 fn no_bit_of_a_redb_file_that_was_not_closed_yields_a_wrong_answer() {
-    let mut case = Case::new(EngineKind::Redb);
+    let mut case = Case::new(EngineKind::REDB);
     let engine = open(case.kind, EngineConfig::default(), &case.dir, "data").unwrap();
     engine.write(batch(4)).unwrap();
     engine.write(batch(5)).unwrap();

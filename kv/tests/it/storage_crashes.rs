@@ -137,7 +137,7 @@ impl Incarnation {
     async fn install(&mut self, kind: EngineKind) {
         let other: Arc<dyn FileSystem> = Arc::new(kv::fs::memory::MemoryFileSystem::default());
         let mut ahead =
-            Store::open(&other, EngineKind::Memory, StoreConfig::default(), true).await.unwrap();
+            Store::open(&other, EngineKind::MEMORY, StoreConfig::default(), true).await.unwrap();
         let end = self.end + SNAPSHOT_AHEAD;
         let entries = (1..=end).map(entry).collect();
         let chain = chain(end);
@@ -157,8 +157,8 @@ impl Incarnation {
         self.note(before);
         let generation = self.store.generation().next(kind);
         let options = engine::EngineConfig::default();
-        snapshot::load(&self.files, &written, generation, options, Reserve(0)).unwrap();
-        self.store.switch(&self.files, generation).await.unwrap();
+        let loaded = snapshot::load(&self.files, &written, generation, options, Reserve(0)).unwrap();
+        self.store.switch(&self.files, loaded).await.unwrap();
         self.note(end);
         self.log.restart(names(end));
         self.report().await;
@@ -257,7 +257,7 @@ fn crash_everywhere(kind: EngineKind, left_out: Option<LeftOut>) -> Result<usize
 
 #[test]
 fn a_nodes_storage_recovers_from_every_crash() {
-    for kind in [EngineKind::Memory, EngineKind::Redb] {
+    for kind in [EngineKind::MEMORY, EngineKind::REDB] {
         let crashes = crash_everywhere(kind, None).unwrap_or_else(|trouble| panic!("{trouble}"));
         println!("{kind}: {crashes} crashes");
         assert!(crashes > 500, "vacuous");
@@ -267,7 +267,7 @@ fn a_nodes_storage_recovers_from_every_crash() {
 #[test]
 fn omitted_sync_is_detected() {
     for bug in [LeftOut::Sync, LeftOut::SyncOfNewNames] {
-        let found = crash_everywhere(EngineKind::Memory, Some(bug));
+        let found = crash_everywhere(EngineKind::MEMORY, Some(bug));
         println!("{bug:?}: {found:?}");
         assert!(found.is_err(), "{bug:?} is not found");
     }

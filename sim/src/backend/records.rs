@@ -5,6 +5,7 @@ use kv::coordination::snapshot::read_records;
 use kv::coordination::{CoordinationError, registry};
 use kv::data_dir::DataDirError;
 use kv::error::NodeError;
+use kv::engine::EngineKind;
 use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, restore_records};
 use kv::stored_records::Known;
@@ -112,7 +113,7 @@ impl SimCluster {
         let mut descriptions = Vec::new();
         let mut lost = Lost::Nodes([].into());
         for (seed, disk) in (0..).zip(disks) {
-            match Description::of(&disk, seed).await {
+            match Description::of(&disk, EngineKind::BUILT_IN, seed).await {
                 Ok(description) => descriptions.push(description),
                 // The disk was replaced by an empty one.
                 Err(

@@ -473,7 +473,7 @@ fn every_field_is_read() {
     assert_eq!(scenario.workload.min_ok(), 7);
     let timeout = scenario.workload.availability_timeout;
     assert_eq!(timeout, Duration::from_secs(9));
-    assert_eq!(Settings::of(&scenario).engine, EngineKind::Redb);
+    assert_eq!(Settings::of(&scenario).engine, EngineKind::REDB);
     assert_eq!(Settings::of(&scenario).checkpoint_bytes, Some(9000));
     assert!(!Settings::of(&scenario).lease_reads);
     assert!(Settings::of(&scenario).vary_addresses);

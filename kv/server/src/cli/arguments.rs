@@ -14,8 +14,8 @@ use kv::error::ClientError;
 use kv::units::HumanDuration;
 use kv::wire::{WireError, check_key, check_value};
 use kv_core::{NodeId, SlotRange};
-use kv_server::net::is_address;
-use kv_server::security::{ClientFiles, client_access};
+use crate::net::is_address;
+use crate::security::{ClientFiles, client_access};
 use serde::{Deserialize, Serialize};
 
 use super::usage;

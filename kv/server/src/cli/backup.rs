@@ -9,7 +9,7 @@ use kv::client::{Client, ClientConfig};
 use kv::units::ByteSize;
 use kv_core::SlotRange;
 use kv_core::placement::slot_list;
-use kv_server::backup::{self, Fill, FillCounts, Manifest, Progress};
+use crate::backup::{self, Fill, FillCounts, Manifest, Progress};
 use serde_json::json;
 
 use super::arguments::{self, RetryFlags, Target};

@@ -17,9 +17,9 @@ use kv::handle::NodeHandle;
 use kv::node::Node;
 use kv::status::{ClusterMap, ShardView};
 use kv_core::{NodeId, ShardId};
-use kv_server::admission::Admission;
-use kv_server::grpc::start_node;
-use kv_server::http::{HttpServer, KnownHosts};
+use crate::admission::Admission;
+use crate::grpc::start_node;
+use crate::http::{HttpServer, KnownHosts};
 use tokio::sync::mpsc;
 
 use super::arguments::seed;
@@ -138,7 +138,7 @@ impl Cluster {
                 timing: Timing::default(),
                 wal: kv::wal::WalConfig::default(),
                 log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
-                engine: kv::engine::EngineKind::Memory,
+                engine: kv::engine::EngineKind::MEMORY,
                 store: kv::store::StoreConfig::default(),
                 allow_kill: true,
                 migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,

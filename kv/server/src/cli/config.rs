@@ -7,8 +7,8 @@
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
-use kv_server::admission::Limits;
-use kv_server::security::{AuthFiles, TlsFiles};
+use crate::admission::Limits;
+use crate::security::{AuthFiles, TlsFiles};
 use serde::{Deserialize, Serialize};
 
 mod check;

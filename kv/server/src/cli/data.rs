@@ -13,11 +13,11 @@ use kv::integrity;
 use kv::store;
 use kv::wal::inspection::inspect;
 use kv_core::NodeId;
-use kv_server::repair::{RepairReport, Source, repair};
+use crate::repair::{RepairReport, Source, repair};
 use serde_json::json;
 
 use super::arguments::CredentialFlags;
-use super::{Exit, arguments, environment, output, print};
+use super::{Exit, arguments, engines, environment, output, print};
 
 /// Inspect a stopped node's data directory, or change its storage engine.
 #[derive(Debug, Args)]
@@ -35,12 +35,12 @@ pub(super) struct Data {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the engine, the checkpoint, the log and their sizes
+    /// Verify the engine, and show it, the checkpoint, the log and their sizes
     Stat(Dir),
     /// Migrate the data to another storage engine
     Migrate {
         /// Migrate to this engine: memory, redb, sled, or rocksdb (if compiled in).
-        #[arg(long, value_name = "ENGINE")]
+        #[arg(long, value_name = "ENGINE", value_parser = engines::named)]
         to: EngineKind,
         #[command(flatten)]
         dir: Dir,
@@ -87,7 +87,7 @@ impl Data {
 async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
     let files = open(&dir.dir)?;
     let (_lock, node) = data_dir::claim_as_owner(files.as_ref()).await?;
-    let generation = integrity::check(files.as_ref())?.context(NO_ENGINE)?;
+    let generation = integrity::check(files.as_ref(), engines::known())?.context(NO_ENGINE)?;
 
     let (position, engine_bytes) = store::inspect(&files, generation, EngineConfig::default())?;
     let checkpoint = position.names.end();
@@ -135,7 +135,7 @@ async fn stat(dir: &Dir) -> anyhow::Result<Exit> {
 async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
     let files = open(&dir.dir)?;
     let (_lock, _) = data_dir::claim_as_owner(files.as_ref()).await?;
-    let current = integrity::check(files.as_ref())?.context(NO_ENGINE)?;
+    let current = integrity::check(files.as_ref(), engines::known())?.context(NO_ENGINE)?;
     if current.kind == to {
         print(&if dir.json {
             json!({ "engine": to.name(), "pairs": 0 }).to_string()
@@ -146,7 +146,7 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
     }
 
     let migration =
-        store::migrate(&files, to, EngineConfig::default()).await?.context(NO_ENGINE)?;
+        store::migrate(&files, current, to, EngineConfig::default()).await?;
 
     let (position, _) = store::inspect(&files, migration.to, EngineConfig::default())?;
     let log = inspect(files.as_ref(), &mut |_, _, _| {})?;
@@ -157,7 +157,7 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
         json!({ "engine": to.name(), "pairs": migration.pairs, "in_log": in_log }).to_string()
     } else {
         format!(
-            "copied {} pairs from {} to {to}; {in_log} entries are in the log, and are applied at the next start; start the node with `--engine {to}`",
+            "copied {} pairs from {} to {to}; {in_log} entries are in the log, and are applied at the next start",
             migration.pairs, migration.from.kind
         )
     });
@@ -182,7 +182,7 @@ pub(super) struct Repair {
     #[arg(long, value_name = "NUMBER", value_parser = arguments::node_id)]
     node_id: Option<NodeId>,
     /// Store the data in this engine instead of the current one.
-    #[arg(long, value_name = "ENGINE")]
+    #[arg(long, value_name = "ENGINE", value_parser = engines::named)]
     engine: Option<EngineKind>,
     /// Time out requests to the peer after this long, such as `5s` or `300ms`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
@@ -207,7 +207,7 @@ impl Repair {
 
         let config = EngineConfig::default();
         let RepairReport { node, shard, at, bytes, aside } =
-            repair(&files, &source, self.node_id, self.engine, config).await?;
+            repair(&files, &source, self.node_id, self.engine, engines::known(), config).await?;
 
         print(&if self.dir.json {
             json!({

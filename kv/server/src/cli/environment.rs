@@ -14,7 +14,7 @@ use kv::environment::{Clock, Environment};
 use kv::events::{Events, clock};
 use kv::fs::os::OsFileSystem;
 use kv::transport::GrpcTransport;
-use kv_server::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
+use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 
 use super::log::LoggedEvents;
 

@@ -190,7 +190,7 @@ fn version_text(reply: &Reply) -> String {
 fn put_value(line: &mut Value, value: Option<&[u8]>) {
     match value {
         None => line["value"] = Value::Null,
-        Some(value) => kv_server::json::put_bytes(line, "value", value),
+        Some(value) => crate::json::put_bytes(line, "value", value),
     }
 }
 

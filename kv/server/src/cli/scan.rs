@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use kv::client::{Client, ReplicaChoice};
 use kv::scan::{self, Cursor, LIMIT_DEFAULT, Row};
-use kv_server::backup::next_page;
+use crate::backup::next_page;
 use serde_json::json;
 
 use super::arguments::{Level, RetryFlags, Target};
@@ -126,7 +126,7 @@ fn line(row: &Row, json: bool) -> String {
     };
 
     match &row.value {
-        _ if json => kv_server::json::row(row).to_string(),
+        _ if json => crate::json::row(row).to_string(),
         Some(value) => format!("{}\t{}", text(&row.key), text(value)),
         None => text(&row.key),
     }

@@ -21,11 +21,11 @@ use kv::node::shutdown::ShutdownResult;
 use kv::transport::recording::RecordingTransport;
 use kv::units::{ByteSize, HumanDuration};
 use kv_core::NodeId;
-use kv_server::admission::Admission;
-use kv_server::grpc::start_node;
-use kv_server::http::{HttpServer, KnownHosts};
-use kv_server::security::{Security, SecurityFiles, from_source};
-use kv_server::zookeeper::ZooKeeperAddress;
+use crate::admission::Admission;
+use crate::grpc::start_node;
+use crate::http::{HttpServer, KnownHosts};
+use crate::security::{Security, SecurityFiles, from_source};
+use crate::zookeeper::ZooKeeperAddress;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -35,7 +35,7 @@ use super::cluster_flags::ClusterFlags;
 use super::config::{CheckedConfig, ConfigFile, CoordinationKind};
 use super::environment::{Service, environment_for_serve};
 use super::events::{EventFile, MessageFile};
-use super::{Exit, log, print, process, shutdown_requested, usage};
+use super::{Exit, engines, log, print, process, shutdown_requested, usage};
 
 /// Time that a node waits during a graceful shutdown for another one to take over the writer role.
 /// With a quorum this takes about 0.3 s. No accepted write waits longer than the rollback timeout,
@@ -116,8 +116,8 @@ pub(super) struct Serve {
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
     wal_segment_mib: Option<ByteSize>,
     /// Use this storage engine: memory, redb, sled, or rocksdb (if compiled in); `kv data migrate`
-    /// changes it for an existing directory [default: redb].
-    #[arg(long, value_name = "ENGINE")]
+    /// changes it for an existing directory [default: that of the directory, or redb].
+    #[arg(long, value_name = "ENGINE", value_parser = engines::named)]
     engine: Option<EngineKind>,
     /// Limit the engine's cache to this many MiB [default: 64].
     #[arg(long, value_name = "MIB", value_parser = mebibytes)]
@@ -161,10 +161,15 @@ impl Serve {
 
         let prints_config = self.print_config;
         let file = self.config.clone();
-        let (config, checked) = self.checked_config().map_err(|error| match &file {
+        let (mut config, mut checked) = self.checked_config().map_err(|error| match &file {
             Some(file) => usage(format!("{}: {error:#}", file.display())),
             None => usage(error),
         })?;
+
+        let present = engines::in_dir(&checked.data.join("node"))?;
+        checked.node.engine = config.storage.engine.or(present).unwrap_or_default();
+        config.storage.engine = Some(checked.node.engine);
+
         if prints_config {
             print(toml::to_string(&config)?.trim_end());
             return Ok(Exit::Done);
@@ -219,7 +224,7 @@ impl Serve {
         config.log.events = self.events.or(config.log.events.take());
 
         let storage = &mut config.storage;
-        set(&mut storage.engine, self.engine);
+        storage.engine = self.engine.or(storage.engine);
         set(&mut storage.cache, self.engine_cache_mib);
         set(&mut storage.checkpoint, self.checkpoint_mib);
         set(&mut storage.log_retain, self.log_retain_mib);

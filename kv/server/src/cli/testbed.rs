@@ -19,7 +19,7 @@ use kv::credentials::Credentials;
 use kv::wire::Info;
 use kv_core::placement::Overview;
 use kv_core::{NodeId, SLOT_COUNT, ShardId, SlotRange};
-use kv_server::zookeeper::ZooKeeperAddress;
+use crate::zookeeper::ZooKeeperAddress;
 use kv_testbed::ending::{Placement, SILENCE, Statuses};
 use kv_testbed::operator::Operator;
 use kv_testbed::order::Order;

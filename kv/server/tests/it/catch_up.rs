@@ -72,7 +72,7 @@ fn damage(file: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 200).await;
     shard.converge().await;
@@ -91,12 +91,12 @@ async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
 
     let options = engine::EngineConfig::default();
     let own = shard.addresses[broken].clone();
-    let without_peers = repair(&files, &source(&own), None, None, options).await;
+    let without_peers = repair(&files, &source(&own), None, None, EngineKind::BUILT_IN, options).await;
     let error = without_peers.unwrap_err();
     assert!(error.is::<ClientError>(), "{error:?}");
 
     let peer = shard.addresses[(broken + 1) % 3].clone();
-    let done = repair(&files, &source(&peer), None, None, options).await.unwrap();
+    let done = repair(&files, &source(&peer), None, None, EngineKind::BUILT_IN, options).await.unwrap();
     assert!(done.at > Version::ZERO);
     let kept = done.aside.iter().find(|name| name.ends_with(&sealed)).unwrap();
     let kept = std::fs::read(shard.dir.path().join(format!("{broken}/{kept}"))).unwrap();
@@ -117,7 +117,7 @@ async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_a_replaced_disk_does_not_vote_before_it_is_repaired() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [writer, replaced, behind] = shard.roles().await;
     shard.converge().await;
 
@@ -149,7 +149,7 @@ async fn member_with_a_replaced_disk_does_not_vote_before_it_is_repaired() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_disk_is_repaired_without_a_failover() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [writer, replaced, _] = shard.roles().await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 30).await;
@@ -176,7 +176,7 @@ async fn replaced_disk_is_repaired_without_a_failover() {
 /// In the old format, disks had no ids, and the coordination service had no record of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_the_old_format_are_adopted_once() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 10).await;
 
@@ -213,7 +213,7 @@ async fn directories_of_the_old_format_are_adopted_once() {
 /// Steps of an operator when one disk is dead, another was replaced, and the third member lags.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [dead, replaced, behind] = shard.roles().await;
     let node = |index: usize| NodeId(index as u64 + 1);
     let mut client = shard.client();
@@ -273,7 +273,7 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 30).await;
 
@@ -290,7 +290,7 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
     let session = shard.service.connect().await.unwrap();
     let mut described = Vec::new();
     for index in [0, 2] {
-        described.push(Description::of(&shard.files(index), 7).await.unwrap());
+        described.push(Description::of(&shard.files(index), EngineKind::BUILT_IN, 7).await.unwrap());
     }
     let restore = async |described: &[Description]| {
         restore_records(session.as_ref(), described, &Lost::Nodes([].into()), false).await
@@ -298,7 +298,7 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
 
     let refused = restore(&described).await.unwrap_err();
     assert!(matches!(refused, RestoreError::MissingNodes(_)), "{refused}");
-    described.push(Description::of(&shard.files(1), 7).await.unwrap());
+    described.push(Description::of(&shard.files(1), EngineKind::BUILT_IN, 7).await.unwrap());
     assert_eq!(restore(&described).await.unwrap().warnings, [""; 0]);
 
     for index in 0..3 {
@@ -312,7 +312,7 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_member_counts_again_before_its_earlier_session_has_timed_out() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [_, replica, _] = shard.roles().await;
     shard.converge().await;
 
@@ -329,7 +329,7 @@ async fn restarted_member_counts_again_before_its_earlier_session_has_timed_out(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn empty_directory_is_repaired_for_the_node_that_is_named() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [peer, replaced, _] = shard.roles().await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 100).await;
@@ -340,7 +340,7 @@ async fn empty_directory_is_repaired_for_the_node_that_is_named() {
 
     let (files, peer) = (shard.files(replaced), source(&shard.addresses[peer]));
     let node = NodeId(replaced as u64 + 1);
-    let done = repair(&files, &peer, Some(node), None, engine::EngineConfig::default());
+    let done = repair(&files, &peer, Some(node), None, EngineKind::BUILT_IN, engine::EngineConfig::default());
     let done = done.await.unwrap();
     assert_eq!(done.node, node);
     assert!(done.at > Version::ZERO);
@@ -352,7 +352,7 @@ async fn empty_directory_is_repaired_for_the_node_that_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repair_asks_only_another_member_of_the_same_shard() {
-    let shard = Shard::start(EngineKind::Memory).await;
+    let shard = Shard::start(EngineKind::MEMORY).await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 5).await;
 
@@ -360,7 +360,7 @@ async fn a_repair_asks_only_another_member_of_the_same_shard() {
     let dir = tempfile::tempdir().unwrap();
     let files: Arc<dyn FileSystem> = Arc::new(OsFileSystem::open(dir.path()).unwrap());
     let refusal = async |files: &Arc<dyn FileSystem>| {
-        let done = repair(files, &source(&shard.addresses[0]), None, None, options).await;
+        let done = repair(files, &source(&shard.addresses[0]), None, None, EngineKind::BUILT_IN, options).await;
         done.unwrap_err().to_string()
     };
 
@@ -378,7 +378,7 @@ async fn a_repair_asks_only_another_member_of_the_same_shard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dir_of_another_cluster_is_refused() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 5).await;
 

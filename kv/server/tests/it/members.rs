@@ -25,7 +25,7 @@ async fn change(operator: &mut Client, command: Command) -> ShardOverview {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_replica_of_a_shard_is_replaced_while_clients_write() {
-    let mut shard = Shard::start(EngineKind::Redb).await;
+    let mut shard = Shard::start(EngineKind::REDB).await;
     let [writer, dead, kept] = shard.roles().await;
     let mut client = shard.client();
     shard.write(&mut client, 0, 500).await;
@@ -83,7 +83,7 @@ async fn every_replica_of_a_shard_is_replaced_while_clients_write() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn impossible_changes_are_refused_with_the_reason() {
-    let mut shard = Shard::start(EngineKind::Memory).await;
+    let mut shard = Shard::start(EngineKind::MEMORY).await;
     shard.roles().await;
     let mut operator = shard.client();
     let spare = node(shard.add_node().await);

@@ -18,7 +18,7 @@ const VALUE_BYTES: usize = 64 * 1024;
 
 /// Starts a shard. Also returns the indexes of its writer and its replicas.
 async fn start() -> (Shard, [usize; 3]) {
-    let shard = Shard::start_behind_proxies(EngineKind::Memory).await;
+    let shard = Shard::start_behind_proxies(EngineKind::MEMORY).await;
     shard.write(&mut shard.client(), 0, 1).await;
     let roles = shard.roles().await;
     (shard, roles)

@@ -30,7 +30,7 @@ pub(super) fn import(store: &mut Store, moved: SlotEntry) {
 /// Regression: the entries before the malformed one could be read.
 #[tokio::test]
 async fn malformed_copy_poisons_the_store() {
-    let mut store = open(&dir(EngineKind::Memory), EngineKind::Memory).await;
+    let mut store = open(&dir(EngineKind::MEMORY), EngineKind::MEMORY).await;
     let moved = change(0, 512, SlotChange::Begin { at: Offset(1) }, Bytes::from_static(b"x"));
     let entries = vec![set(1, 1, "a", "one"), entry(1, 2, Operation::Slots(Box::new(moved)))];
 
@@ -198,8 +198,8 @@ async fn dropped_rows_are_removed_in_parts_and_never_return() {
 /// Regression: the high offsets of moved tombstones made the target forget its newest deletes.
 #[tokio::test]
 async fn moved_tombstones_are_forgotten_before_those_of_the_target() {
-    let dir = dir(EngineKind::Memory);
-    let mut target = open(&dir, EngineKind::Memory).await;
+    let dir = dir(EngineKind::MEMORY);
+    let mut target = open(&dir, EngineKind::MEMORY).await;
     target.config.tombstones_max = 4;
     apply(&mut target, vec![delete(1, 1, "a")], 0); // In slot 579.
     checkpoint(&mut target);

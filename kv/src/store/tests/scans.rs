@@ -75,8 +75,8 @@ async fn pages_have_each_key_once_wherever_it_is_kept() {
 
 #[tokio::test]
 async fn a_page_ends_before_a_slot_that_is_not_served() {
-    let dir = dir(EngineKind::Memory);
-    let store = open(&dir, EngineKind::Memory).await;
+    let dir = dir(EngineKind::MEMORY);
+    let store = open(&dir, EngineKind::MEMORY).await;
 
     let page = store.scan(&Scan::default(), |slot| slot.number() != 9).unwrap();
     assert_eq!(page.next, Slot::new(9).map(|slot| Place { slot, after: Bytes::new() }));

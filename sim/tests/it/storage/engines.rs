@@ -22,7 +22,7 @@ use sim::disk::{DirtyPages, SimDisk};
 
 use super::disk;
 
-const ON_THIS_DISK: [EngineKind; 2] = [EngineKind::Memory, EngineKind::Redb];
+const ON_THIS_DISK: [EngineKind; 2] = [EngineKind::MEMORY, EngineKind::REDB];
 const NAME: &str = "data";
 
 type Map = BTreeMap<Bytes, Bytes>;
@@ -30,8 +30,7 @@ type Map = BTreeMap<Bytes, Bytes>;
 #[test]
 fn engines_keep_the_contract_on_the_simulated_disk() {
     for kind in ON_THIS_DISK {
-        kv_conformance::engine::check(kind, &disk(1).mount());
-        kv_conformance::engine::check_readers(kind, &disk(2).mount());
+        kv_conformance::engine::check_on(kind, &disk(1).mount());
     }
 }
 

@@ -10,7 +10,8 @@ use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, Restored, RestoredShard, restore_records};
 use kv_core::NodeId;
 use kv_core::placement::{names, slot_list};
-use kv_server::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
+
+use crate::cli::engines;use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -42,7 +43,7 @@ impl Describe {
 }
 
 async fn describe(directory: &Path) -> anyhow::Result<Description> {
-    Ok(Description::of(&data::open(directory)?, seed()).await?)
+    Ok(Description::of(&data::open(directory)?, engines::known(), seed()).await?)
 }
 
 /// Rebuild the cluster's ZooKeeper records from the nodes' data directories.

@@ -12,7 +12,7 @@ use kv::units::{ByteSize, HumanDuration};
 use kv::wal::WalConfig;
 use kv_core::NodeId;
 use kv_core::placement::{PlacementMode, Setting};
-use kv_server::zookeeper::ZooKeeperAddress;
+use crate::zookeeper::ZooKeeperAddress;
 use tracing_subscriber::filter::Targets;
 
 use super::{ConfigFile, CoordinationKind};
@@ -95,7 +95,7 @@ impl ConfigFile {
                 preallocate_bytes: storage.wal_preallocate.0,
             },
             log_retain_bytes: storage.log_retain.0,
-            engine: storage.engine,
+            engine: storage.engine.unwrap_or_default(),
             store: StoreConfig {
                 checkpoint_bytes: storage.checkpoint.0,
                 reserve_bytes: storage.disk_reserve.0,

@@ -103,7 +103,8 @@ pub(in crate::cli) enum CoordinationKind {
 #[serde(default, deny_unknown_fields)]
 pub(in crate::cli) struct StorageSection {
     #[serde(serialize_with = "engine_name", deserialize_with = "engine_named")]
-    pub(in crate::cli) engine: EngineKind,
+    /// `None` for the engine that the data directory has, or else the default.
+    pub(in crate::cli) engine: Option<EngineKind>,
     pub(in crate::cli) cache: ByteSize,
     pub(in crate::cli) checkpoint: ByteSize,
     pub(in crate::cli) log_retain: ByteSize,
@@ -116,7 +117,7 @@ impl Default for StorageSection {
     fn default() -> Self {
         let (store, wal) = (StoreConfig::default(), WalConfig::default());
         Self {
-            engine: EngineKind::default(),
+            engine: None,
             cache: ByteSize(EngineConfig::default().cache_bytes),
             checkpoint: ByteSize(store.checkpoint_bytes),
             log_retain: ByteSize(LOG_RETAIN_BYTES),
@@ -127,13 +128,13 @@ impl Default for StorageSection {
     }
 }
 
-fn engine_name<S: Serializer>(kind: &EngineKind, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(kind.name())
+fn engine_name<S: Serializer>(kind: &Option<EngineKind>, serializer: S) -> Result<S::Ok, S::Error> {
+    kind.map(EngineKind::name).serialize(serializer)
 }
 
-fn engine_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<EngineKind, D::Error> {
+fn engine_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<EngineKind>, D::Error> {
     let name = String::deserialize(deserializer)?;
-    name.parse().map_err(serde::de::Error::custom)
+    crate::cli::engines::named(&name).map(Some).map_err(serde::de::Error::custom)
 }
 
 #[derive(Debug, Deserialize, Serialize)]

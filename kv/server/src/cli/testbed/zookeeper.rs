@@ -7,7 +7,7 @@ use std::time::Duration;
 use kv::coordination::registry::{NODES, node_of, shard_lock};
 use kv::coordination::{Coordination as _, CoordinationError, Session, SessionEvent, lock};
 use kv_core::{NodeId, SessionId, ShardId};
-use kv_server::zookeeper::{ZooKeeper, ZooKeeperAddress};
+use crate::zookeeper::{ZooKeeper, ZooKeeperAddress};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -68,7 +68,7 @@ pub(crate) fn config(
         timing,
         wal: kv::wal::WalConfig::default(),
         log_retain_bytes: kv::config::LOG_RETAIN_BYTES,
-        engine: kv::engine::EngineKind::Memory,
+        engine: kv::engine::EngineKind::MEMORY,
         store: kv::store::StoreConfig::default(),
         allow_kill: false,
         migration_bytes_per_second: MIGRATION_BYTES_PER_SECOND,

@@ -255,8 +255,8 @@ impl Shard {
 }
 
 pub(crate) fn kinds() -> Vec<EngineKind> {
-    let here = |kind: &EngineKind| *kind != EngineKind::Rocksdb || cfg!(feature = "rocksdb");
-    EngineKind::ALL.iter().copied().filter(here).collect()
+    let here = |kind: &EngineKind| *kind != EngineKind::ROCKSDB || cfg!(feature = "rocksdb");
+    EngineKind::BUILT_IN.iter().copied().filter(here).collect()
 }
 
 pub(crate) fn source(address: &str) -> Source {
