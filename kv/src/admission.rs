@@ -8,6 +8,7 @@
 //! A server that listens on a real network adds limits on connections, and authentication
 //! (`kv_server::admission`).
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kv_core::NodeId;
@@ -82,6 +83,11 @@ impl Counters {
 /// Error message for a change requested by a caller that is not an operator.
 pub const ONLY_OPERATORS: &str =
     "only operators may change the cluster: use an operator's certificate or token";
+
+/// The other end of a request's connection, stored in the request's extensions. Under overload,
+/// each connection gets an equal share. Requests without one count as one connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientAddress(pub Option<SocketAddr>);
 
 /// The authenticated caller of a request, stored in the request's extensions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

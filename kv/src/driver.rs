@@ -4,7 +4,7 @@
 //! While the writer syncs its log, further writes wait here. They are then proposed as one batch
 //! (group commit). They could not become durable any sooner, and a batch costs every member one
 //! append, one sync and two messages, whatever its size. The driver never waits for a disk or a
-//! peer: the log task, the agent and the transport do.
+//! peer: the log task, the readers (`reads.rs`), the agent and the transport do.
 //!
 //! Flow control has three parts: `backlog.rs` admits writes, `outbox.rs` paces the entries for each
 //! follower, and `transfer.rs` paces snapshots and moves. All measure with `../window.rs`.
@@ -13,6 +13,7 @@ mod backlog;
 mod conditions;
 mod copies;
 mod elections;
+mod fair_queue;
 mod health;
 mod imports;
 mod jobs;
@@ -20,6 +21,7 @@ mod outbox;
 mod pace;
 mod perform;
 mod phases;
+mod reads;
 mod reclaim;
 mod requests;
 pub(crate) mod snapshots;
@@ -63,6 +65,8 @@ use outbox::Outbox;
 use pace::Pace;
 use perform::Chains;
 use phases::Phases;
+pub(crate) use reads::ReadResult;
+use reads::Reads;
 use reclaim::Reclaims;
 use requests::PendingRequest;
 use snapshots::Snapshots;
@@ -86,6 +90,8 @@ pub(crate) struct Sources {
     pub(crate) cluster: watch::Receiver<ClusterMap>,
     /// Results of the jobs on the engine's disk.
     pub(crate) done: mpsc::UnboundedReceiver<Result<JobResult, StoreError>>,
+    /// Results of reads from that disk.
+    pub(crate) read: mpsc::UnboundedReceiver<ReadResult>,
 }
 
 /// Components that a driver uses.
@@ -98,6 +104,8 @@ pub(crate) struct Parts {
     pub(crate) dir_lock: Arc<DirLock>,
     /// Sender for the results of jobs.
     pub(crate) done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
+    /// Sender for the results of reads.
+    pub(crate) read: mpsc::UnboundedSender<ReadResult>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -125,6 +133,7 @@ pub(crate) struct Driver {
     copies: Copies,
     imports: Imports,
     jobs: Jobs,
+    reads: Reads,
     /// Free space of the disk at the last check.
     space: Space,
     shortages: Shortages,
@@ -177,11 +186,12 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(config: NodeConfig, environment: &Environment, parts: Parts) -> Self {
-        let Parts { replica, log, store, agent, dir_lock, done, metrics } = parts;
+        let Parts { replica, log, store, agent, dir_lock, done, read, metrics } = parts;
         let file_system = Arc::clone(&environment.file_system);
 
         Self {
             jobs: Jobs::new(file_system, dir_lock, done),
+            reads: Reads::new(read),
             snapshots: Snapshots::default(),
             copies: Copies::default(),
             imports: Imports::default(),
@@ -269,6 +279,7 @@ impl Driver {
                 self.on_agent_event(event)?;
             }
             Some((from, message)) = sources.messages.recv() => self.on_message(from, message)?,
+            Some(finish) = sources.read.recv() => finish(self)?,
             Some(request) = sources.requests.recv() => {
                 let requests = self.take_batch(request, sources);
                 self.on_requests(requests)?;
@@ -285,7 +296,14 @@ impl Driver {
         self.put_held()?;
         self.request_copies();
         self.request_chunk();
+        self.start_readers();
         self.start_next_job()?;
+
+        // Nothing here should read the engine. If something does, the simulator shows the effect.
+        let blocked = self.jobs.file_system.take_read_time();
+        if !blocked.is_zero() {
+            tokio::time::sleep(blocked).await;
+        }
 
         if self.leaving.is_some() {
             return Err(NodeError::Left);
@@ -318,8 +336,13 @@ impl Driver {
             }
         }
 
-        while self.backlog.len() > 0 {
-            self.refuse_held(0);
+        while let Some(request) = self.backlog.first() {
+            self.refuse_held(request);
+        }
+
+        let at_disk = self.waiting.iter().filter(|(_, waiting)| waiting.is_at_disk);
+        for request in Vec::from_iter(at_disk.map(|(request, _)| *request)) {
+            self.perform_reply(request, Outcome::Fail(Refusal::NotReady));
         }
     }
 
@@ -551,10 +574,13 @@ impl Driver {
             && at <= now
         {
             self.deadlines.remove(&(at, request));
-            // The replica has not seen a held write, so the driver answers it.
-            match self.backlog.position(request) {
-                Some(index) => self.refuse_held(index),
-                None => self.step(Input::DeadlineExceeded(request))?,
+            // The replica does not have a request that waits for the log or for the disk.
+            if self.backlog.contains(request) {
+                self.refuse_held(request);
+            } else if self.waiting[&request].is_at_disk {
+                self.perform_reply(request, Outcome::Fail(Refusal::Busy));
+            } else {
+                self.step(Input::DeadlineExceeded(request))?;
             }
 
             assert!(
@@ -578,6 +604,7 @@ impl Driver {
             import,
             self.snapshots.next_at(),
             self.next_probe(),
+            self.reads.next_start(),
         ];
         wakes
             .into_iter()

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::gate::Gate;
-use crate::admission::ReplyPermit;
+use crate::admission::{ClientAddress, ReplyPermit, SMALL_BYTES};
 use crate::client::Client;
 use crate::error::{ClientError, Outcome, client_outcome};
 use crate::handle::NodeHandle;
@@ -54,17 +54,23 @@ impl Forwarder {
     /// the reply has been sent.
     pub async fn perform(
         &self,
+        client: ClientAddress,
         request: Request,
         deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
         match request {
-            Request::Scan(scan) => self.node.forward(self.join_pages(scan, deadline).await),
-            request => self.perform_one(request, deadline).await,
+            Request::Scan(scan) => self.node.forward(self.join_pages(client, scan, deadline).await),
+            request => self.perform_one(client, request, deadline).await,
         }
     }
 
     /// Reads consecutive pages of a scan. Returns the reply for the last one, with the rows of all.
-    async fn join_pages(&self, mut scan: Box<Scan>, deadline: Duration) -> Outcome<Reply> {
+    async fn join_pages(
+        &self,
+        client: ClientAddress,
+        mut scan: Box<Scan>,
+        deadline: Duration,
+    ) -> Outcome<Reply> {
         let began = Instant::now();
         let mut joined = Page::default();
         let mut permits = Vec::new();
@@ -72,7 +78,8 @@ impl Forwarder {
 
         for _ in 0..JOINED_PAGES_MAX {
             let remaining = deadline.saturating_sub(began.elapsed());
-            let (outcome, permit) = self.perform_one(Request::Scan(scan.clone()), remaining).await;
+            let (outcome, permit) =
+                self.perform_one(client, Request::Scan(scan.clone()), remaining).await;
             let mut reply = match outcome {
                 Outcome::Ok(reply) => reply,
                 failed if last.is_none() => return failed,
@@ -99,11 +106,12 @@ impl Forwarder {
 
     async fn perform_one(
         &self,
+        client: ClientAddress,
         request: Request,
         deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
         let began = Instant::now();
-        let (outcome, permit) = self.node.request(request.clone(), deadline).await;
+        let (outcome, permit) = self.node.request_of(client, request.clone(), deadline).await;
 
         let remaining = deadline.saturating_sub(began.elapsed());
         if !is_worth_forwarding(&outcome) || remaining.is_zero() {
@@ -131,7 +139,8 @@ impl Forwarder {
             *token = None;
         }
 
-        if request.is_read() {
+        // A small write takes little of the link, so it need not wait behind large ones.
+        if request.is_read() || request.bytes() <= SMALL_BYTES {
             return self.send(request, deadline).await;
         }
 

@@ -12,6 +12,7 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -69,6 +70,11 @@ pub trait FileSystem: Send + Sync {
     /// Takes the time of a job on this disk, such as a checkpoint. Only a simulated disk needs it:
     /// there, the work itself takes no time.
     async fn spend_job_time(&self) {}
+    /// The time for which reads of the engine would have blocked their thread since the last call.
+    /// The caller waits for that long. Only a simulated disk has any.
+    fn take_read_time(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Id that distinguishes this directory from every copy of it until the machine restarts.
     /// `None` if there is no such id.
     fn instance(&self) -> Option<String> {

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::admission::{ReplyPermit, RequestLimiter, RequestPermit};
+use crate::admission::{ClientAddress, ReplyPermit, RequestLimiter, RequestPermit};
 use crate::blocking::blocking;
 use crate::fs::File;
 use crate::metrics::{self, Metrics};
@@ -21,8 +21,7 @@ use crate::store::View;
 /// Maximum number of attempts to compute a digest. A checkpoint ends an attempt.
 const DIGEST_ATTEMPTS_MAX: u32 = 3;
 
-/// Maximum number of pages of scans that the driver has at a time. Others wait before its queue, so
-/// that a write never waits for more than these.
+/// Maximum number of pages of scans that are read at a time. Others wait before the queue.
 const PAGES_MAX: usize = 2;
 
 /// Timeout of a status report. A node that exceeds it is not healthy.
@@ -55,6 +54,7 @@ pub enum DriverRequest {
 pub struct ReplyTo {
     /// Start of the request's timeout. It includes the wait for the driver.
     pub(crate) arrived: Instant,
+    pub(crate) client: ClientAddress,
     sender: oneshot::Sender<(Outcome<Reply>, Option<ReplyPermit>)>,
     limiter: RequestLimiter,
     _permit: RequestPermit,
@@ -177,9 +177,19 @@ impl NodeHandle {
         request: Request,
         deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
+        self.request_of(ClientAddress::default(), request, deadline).await
+    }
+
+    /// Like [`request`](Self::request), for the request of a connection.
+    pub async fn request_of(
+        &self,
+        client: ClientAddress,
+        request: Request,
+        deadline: Duration,
+    ) -> (Outcome<Reply>, Option<ReplyPermit>) {
         let operation = metrics::operation(&request);
         let started = Instant::now();
-        let (outcome, permit) = self.request_unmeasured(request, deadline).await;
+        let (outcome, permit) = self.request_unmeasured(client, request, deadline).await;
 
         self.metrics.answered(operation, &outcome, started.elapsed());
         (outcome, permit)
@@ -187,6 +197,7 @@ impl NodeHandle {
 
     async fn request_unmeasured(
         &self,
+        client: ClientAddress,
         request: Request,
         mut deadline: Duration,
     ) -> (Outcome<Reply>, Option<ReplyPermit>) {
@@ -212,6 +223,7 @@ impl NodeHandle {
         let (sender, replied) = oneshot::channel();
         let reply = ReplyTo {
             arrived: Instant::now(),
+            client,
             sender,
             limiter: self.limiter.clone(),
             _permit: permit,

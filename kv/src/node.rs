@@ -97,6 +97,7 @@ impl Node {
         let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
         let (synced_sender, synced) = mpsc::unbounded_channel();
         let (done_sender, done) = mpsc::unbounded_channel();
+        let (read_sender, read) = mpsc::unbounded_channel();
 
         let disk = Disk {
             found_end: Some(found_end),
@@ -126,10 +127,26 @@ impl Node {
 
         let cluster = agent.cluster();
         let agent_state = agent.state();
-        let parts = Parts { replica, log, store, agent, dir_lock, done: done_sender, metrics };
+        let parts = Parts {
+            replica,
+            log,
+            store,
+            agent,
+            dir_lock,
+            done: done_sender,
+            read: read_sender,
+            metrics,
+        };
         let driver = Driver::new(config, &environment, parts);
-        let sources =
-            Sources { requests: driver_requests, messages, synced, agent_events, cluster, done };
+        let sources = Sources {
+            requests: driver_requests,
+            messages,
+            synced,
+            agent_events,
+            cluster,
+            done,
+            read,
+        };
         Ok(Self {
             handle,
             agent: agent_state,

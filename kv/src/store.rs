@@ -48,17 +48,17 @@ mod view;
 pub use copy::{CopiedRows, copied_entries};
 pub use error::StoreError;
 pub use flush::Flush;
-pub use generation::{
-    Generation, Migration, current as current_generation,
-    engine_files, fresh as fresh_generation, inspect, make_current as make_current_generation,
-    migrate,
-};
 pub(crate) use generation::current_of as current_generation_of;
+pub use generation::{
+    Generation, Migration, current as current_generation, engine_files, fresh as fresh_generation,
+    inspect, make_current as make_current_generation, migrate,
+};
 pub(crate) use reclaim::Replacement;
 pub(crate) use reserve::ENGINE_FACTOR;
 pub use reserve::Reserve;
 pub(crate) use rows::slot as slot_of_row;
 pub use rows::{Position, decode_copied};
+pub(crate) use scan::{PAGE_SLOTS, StoredPage};
 pub use view::View;
 
 use memtable::MemTable;
@@ -130,7 +130,12 @@ const MEMTABLE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Maximum size in bytes of one scan of the engine.
 const SCAN_BYTES: usize = 1024 * 1024;
 
-/// A store. Its calls are cheap and synchronous, except for reads of an engine from its disk.
+/// Reads the row of a key from an engine, which lacks the rows of the memtables.
+pub(crate) fn read_row(engine: &dyn Engine, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
+    rows::read(engine, &rows::row_key(key))
+}
+
+/// A store. Its calls are cheap and synchronous, except for [`get`](Self::get).
 pub struct Store {
     generation: Generation,
     engine: Arc<dyn Engine>,
@@ -184,29 +189,33 @@ impl Store {
         })
     }
 
-    /// The state of a key; `None` if the store has neither a value nor a tombstone.
+    /// The state of a key; `None` if the store has neither a value nor a tombstone. It may wait for
+    /// the disk.
     ///
     /// # Errors
     /// Fails if the engine fails or the row is malformed.
     pub fn get(&self, key: &[u8]) -> Result<Option<StoredValue>, StoreError> {
         self.refuse_if_poisoned()?;
+        self.look_up(key).map_or_else(|| read_row(self.engine.as_ref(), key), Ok)
+    }
+
+    /// The result of [`get`](Self::get), unless only the engine knows it.
+    pub(crate) fn look_up(&self, key: &[u8]) -> Option<Option<StoredValue>> {
         let row = rows::row_key(key);
 
         // The newest layer that knows the row decides.
         for table in [Some(&self.active), self.frozen.as_ref()].into_iter().flatten() {
             if let Some(found) = table.get(&row) {
-                return Ok(Some(found.clone()));
+                return Some(Some(found.clone()));
             }
             if table.hides(&row) {
-                return Ok(None);
+                return Some(None);
             }
         }
 
         // The engine keeps the rows of cleared slots until checkpoints have removed them.
-        if memtable::is_in(&self.durable.stale, &row) {
-            return Ok(None);
-        }
-        rows::read(self.engine.as_ref(), &row)
+        let is_empty = self.durable.names.end() == Version::ZERO;
+        (is_empty || memtable::is_in(&self.durable.stale, &row)).then_some(None)
     }
 
     /// Applies a batch. No reader ever sees only a part of it.
@@ -221,7 +230,7 @@ impl Store {
             return Ok(());
         };
 
-        // This copies the memtable only if a view still shares it.
+        // If a view still shares the memtable, this copies the slots that change.
         let active = Arc::make_mut(&mut self.active);
         for entry in &batch.entries {
             let (key, value) = match &entry.operation {

@@ -35,7 +35,8 @@ fn open(
     let size = file.len()?;
     let mut bytes = vec![0; size as usize];
     file.read_at(0, &mut bytes)?;
-    let map = decode(bytes.into()).ok_or_else(|| EngineError::damaged(name, "a pair is cut off"))?;
+    let map =
+        decode(bytes.into()).ok_or_else(|| EngineError::damaged(name, "a pair is cut off"))?;
 
     let state = RwLock::new((Arc::new(map), size));
     Ok(Box::new(Flat { files: Arc::clone(files), name: name.to_owned(), state }))

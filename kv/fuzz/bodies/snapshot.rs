@@ -28,7 +28,9 @@ pub fn snapshot(bytes: &[u8]) {
     };
     let snapshot = Snapshot { at, name: name.to_owned(), bytes: bytes.len() as u64 };
     let generation = Generation { kind: EngineKind::MEMORY, number: 1 };
-    if let Ok(snapshot::Loaded { position, .. }) = load(&dir, &snapshot, generation, EngineConfig::default(), Reserve(0)) {
+    if let Ok(position) = load(&dir, &snapshot, generation, EngineConfig::default(), Reserve(0))
+        .map(|loaded| loaded.position)
+    {
         assert!(is_whole, "only what is whole is loaded");
         assert_eq!(position.names.end(), at);
         let (held, _) = inspect(&dir, generation, EngineConfig::default()).expect("it was loaded");

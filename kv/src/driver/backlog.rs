@@ -12,17 +12,21 @@
 //! removes the feedback from overload to timeouts to more work, which Bronson et al. describe in
 //! "Metastable Failures in Distributed Systems" (HotOS 2021).
 //!
+//! Each connection gets an equal share of the bytes, so that large writes do not crowd out small ones.
+//!
 //! The engine is the last stage that can be too slow. A member is *stalled* while its memtable is
 //! full, and the backlog waits while the writer or its quorum is.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kv_core::{Body, Message, NodeId, Operation, Outcome, Refusal, RequestId};
 use tokio::time::Instant;
 
 use super::Driver;
+use super::fair_queue::FairQueue;
 use super::outbox::bytes_of;
+use crate::admission::ClientAddress;
 use crate::error::NodeError;
 use crate::message::PeerMessage;
 use crate::wal::operation_bytes;
@@ -38,14 +42,19 @@ const STANDING_AFTER: Duration = Duration::from_millis(250);
 /// Time for which a writer counts as congested after a write has found no room.
 const CONGESTED_FOR: Duration = Duration::from_secs(1);
 
-/// Maximum size of the backlog, in bytes.
+/// Size of the backlog in bytes, beyond which it takes only the writes of light connections.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The longest time for which a request may wait for its turn.
+pub(super) fn wait_max(arrived: Instant, deadline: Instant) -> Duration {
+    WAIT_MAX.min(deadline.saturating_duration_since(arrived) / 2)
+}
 
 /// The writes that wait for the log, and the measurements that decide when they enter it.
 #[derive(Default)]
 pub(super) struct Backlog {
-    writes: VecDeque<HeldWrite>,
-    bytes: usize,
+    /// Their cost is their size in bytes.
+    writes: FairQueue<HeldWrite>,
     /// The entries that this writer has appended and not committed yet.
     pub(super) uncommitted: Inflights,
     /// The last time that a write had to wait for room.
@@ -57,7 +66,7 @@ pub(super) struct Backlog {
 }
 
 struct HeldWrite {
-    request: RequestId,
+    client: ClientAddress,
     operation: Operation,
     arrived: Instant,
     deadline: Instant,
@@ -80,11 +89,16 @@ impl Backlog {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.writes.cost()
     }
 
-    pub(super) fn position(&self, request: RequestId) -> Option<usize> {
-        self.writes.iter().position(|write| write.request == request)
+    pub(super) fn contains(&self, request: RequestId) -> bool {
+        self.writes.contains(request)
+    }
+
+    /// The write that is next.
+    pub(super) fn first(&self) -> Option<RequestId> {
+        self.writes.front().map(|(request, _)| request)
     }
 
     /// Whether clients have recently written more than the shard can commit.
@@ -92,27 +106,22 @@ impl Backlog {
         self.congested_at.is_some_and(|at| at.elapsed() < CONGESTED_FOR)
     }
 
-    fn remove(&mut self, index: usize) -> HeldWrite {
-        let write = self.writes.remove(index).expect("the backlog has that many writes");
-        self.bytes -= write.bytes();
-        write
-    }
-
     /// Whether a new write would wait for too long.
     fn is_too_long_for(&self, write: &HeldWrite) -> bool {
-        let is_standing = |first: &HeldWrite| first.arrived.elapsed() >= STANDING_AFTER;
+        let is_standing = |(_, first): (_, &HeldWrite)| first.arrived.elapsed() >= STANDING_AFTER;
+        let ahead = || self.writes.cost_ahead(write.client, write.bytes());
         let is_slow = self.is_congested()
             && self.writes.front().is_some_and(is_standing)
-            && self.uncommitted.time_for(self.bytes) > write.half_timeout().min(WAIT_MAX);
+            && self.uncommitted.time_for(ahead()) > wait_max(write.arrived, write.deadline);
 
-        is_slow || self.bytes + write.bytes() > BYTES_MAX
+        is_slow || (self.bytes() > BYTES_MAX && ahead() + write.bytes() > BYTES_MAX / 2)
     }
 
     /// Whether the first write of the backlog has waited for too long, or would not be committed by
     /// its deadline behind `ahead` bytes.
     fn is_too_late_for(&self, write: &HeldWrite, ahead: usize, now: Instant) -> bool {
         // The write shares a sync with the writes behind it that fit into the window.
-        let with_batch = (ahead + self.bytes).min(self.uncommitted.limit());
+        let with_batch = (ahead + self.bytes()).min(self.uncommitted.limit());
         let by_throughput = self.uncommitted.time_for(with_batch.max(ahead + write.bytes()));
         let commit_time = by_throughput.max(self.uncommitted.age());
 
@@ -128,7 +137,7 @@ impl Driver {
     pub(super) fn hold(&mut self, request: RequestId, operation: Operation) {
         let waiting = &self.waiting[&request];
         let write = HeldWrite {
-            request,
+            client: waiting.client(),
             operation,
             arrived: waiting.arrived(),
             deadline: waiting.deadline,
@@ -138,8 +147,7 @@ impl Driver {
         if is_writer && (self.backlog.is_too_long_for(&write) || self.waits_for_job()) {
             self.perform_reply(request, Outcome::Fail(Refusal::Busy));
         } else if !is_writer || self.claim_space(&write.operation) {
-            self.backlog.bytes += write.bytes();
-            self.backlog.writes.push_back(write);
+            self.backlog.writes.push(request, write.client, write.bytes(), write);
         } else {
             self.perform_reply(request, Outcome::Fail(Refusal::DiskFull));
         }
@@ -153,14 +161,14 @@ impl Driver {
             let batch = if self.replica.role_of().is_some() {
                 self.take_admitted()
             } else {
-                self.backlog.bytes = 0;
-                self.backlog.writes.drain(..).collect()
+                std::iter::from_fn(|| self.backlog.writes.pop()).collect()
             };
             if batch.is_empty() {
                 break;
             }
 
-            let writes = batch.into_iter().map(|write| (write.request, write.operation)).collect();
+            let writes =
+                batch.into_iter().map(|(request, write)| (request, write.operation)).collect();
             self.propose(writes)?;
         }
         Ok(())
@@ -172,7 +180,7 @@ impl Driver {
     }
 
     /// Removes the writes that may enter the log now, and refuses those for which it is too late.
-    fn take_admitted(&mut self) -> Vec<HeldWrite> {
+    fn take_admitted(&mut self) -> Vec<(RequestId, HeldWrite)> {
         let now = Instant::now();
         // While a needed replica catches up, even a small write would not commit in time.
         let is_stalled = self.is_shard_stalled()
@@ -182,9 +190,9 @@ impl Driver {
 
         let mut ahead = self.backlog.uncommitted.bytes();
         let mut batch = Vec::new();
-        while let Some(write) = self.backlog.writes.front() {
+        while let Some((request, write)) = self.backlog.writes.front() {
             if is_congested && self.backlog.is_too_late_for(write, ahead, now) {
-                self.refuse_held(0);
+                self.refuse_held(request);
                 continue;
             }
 
@@ -201,14 +209,14 @@ impl Driver {
             }
 
             ahead += write.bytes();
-            batch.push(self.backlog.remove(0));
+            batch.extend(self.backlog.writes.pop());
         }
         batch
     }
 
     /// Refuses a held write. It was never proposed, so it has not happened and will not.
-    pub(super) fn refuse_held(&mut self, index: usize) {
-        let request = self.backlog.remove(index).request;
+    pub(super) fn refuse_held(&mut self, request: RequestId) {
+        self.backlog.writes.remove(request);
         let why = if self.backlog.is_congested() { Refusal::Busy } else { Refusal::NotReady };
         self.perform_reply(request, Outcome::Fail(why));
     }

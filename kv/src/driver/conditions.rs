@@ -1,6 +1,7 @@
 //! Conditional writes (R37): the driver gives the replica the data that it compares with.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use kv_core::limits::BATCH_BYTES_MAX;
@@ -10,35 +11,54 @@ use super::Driver;
 use crate::error::NodeError;
 use crate::store::StoredValue;
 
+/// The rows of some keys in the store.
+type Rows = BTreeMap<Bytes, Option<StoredValue>>;
+
 impl Driver {
     /// Proposes a batch of writes, of which some may have conditions.
     pub(super) fn propose(
         &mut self,
         mut writes: Vec<(RequestId, Operation)>,
     ) -> Result<(), NodeError> {
-        let condition = |request: &RequestId| self.waiting.get(request)?.condition();
-        let keys: BTreeSet<&Bytes> = writes
-            .iter()
-            .filter(|(request, _)| condition(request).is_some())
-            .filter_map(|(_, write)| write.key())
-            .collect();
-        if keys.is_empty() {
+        let rows = self.rows_to_compare(&mut writes);
+        if rows.is_empty() && !writes.is_empty() {
             return self.step(Input::Write(writes));
         }
 
         // The last write of a key is in this batch, in the uncommitted entries, or in the store.
-        let uncommitted = self.uncommitted(&keys)?;
-        let reads = self.take_written(&mut writes, &uncommitted)?;
+        let uncommitted = self.uncommitted(&rows.keys().collect())?;
+        let reads = self.take_written(&mut writes, &uncommitted, &rows);
+        let condition = |request: &RequestId| self.waiting.get(request)?.condition();
         let writes = writes
             .into_iter()
             .map(|(request, write)| (request, write, condition(&request).cloned()))
             .collect();
-        let stored = |key: &Bytes| self.store.get(key).map(|found| self.versioned(found));
-        let inputs = self.replica.compare(self.cluster_id(), writes, &uncommitted, stored)?;
+        let stored = |key: &Bytes| Ok::<_, Infallible>(self.versioned(rows[key].clone()));
+        let Ok(inputs) = self.replica.compare(self.cluster_id(), writes, &uncommitted, stored);
 
         // A failed condition becomes a read, so the replica must know whether the lease holds.
         self.follow_ups.push_back(Input::Lease(self.lease_holds()));
         inputs.into_iter().chain(reads).try_for_each(|input| self.step(input))
+    }
+
+    /// The stored rows of the keys that have conditions. A write whose row must be fetched first
+    /// leaves the batch.
+    fn rows_to_compare(&mut self, writes: &mut Vec<(RequestId, Operation)>) -> Rows {
+        let mut rows = Rows::new();
+        writes.retain(|(request, _)| {
+            let waiting = self.waiting.get(request).filter(|waiting| waiting.needs_row());
+            let Some(waiting) = waiting else { return true };
+
+            // Any other node refuses the write, whatever the row is.
+            let row = waiting.row(&self.store);
+            if row.is_none() && self.replica.role_of().is_some() {
+                self.fetch_row(*request);
+                return false;
+            }
+            rows.insert(waiting.key(), row.flatten());
+            true
+        });
+        rows
     }
 
     /// Removes the writes on the condition `Unwritten` whose keys were written or deleted. Returns
@@ -47,7 +67,8 @@ impl Driver {
         &self,
         writes: &mut Vec<(RequestId, Operation)>,
         uncommitted: &[Entry],
-    ) -> Result<Vec<Input>, NodeError> {
+        rows: &Rows,
+    ) -> Vec<Input> {
         let mut reads = Vec::new();
         for (request, write) in std::mem::take(writes) {
             let condition = self.waiting.get(&request).and_then(|waiting| waiting.condition());
@@ -55,7 +76,7 @@ impl Driver {
                 let in_log = uncommitted.iter().map(|entry| &entry.operation);
                 let in_batch = writes.iter().map(|(_, earlier)| earlier);
                 let is_pending = in_log.chain(in_batch).any(|earlier| earlier.key() == Some(key));
-                if is_pending || self.store.get(key)?.is_some() {
+                if is_pending || rows[key].is_some() {
                     reads.push(Input::Read { request, level: Level::Lease, token: None });
                     continue;
                 }
@@ -63,7 +84,7 @@ impl Driver {
 
             writes.push((request, write));
         }
-        Ok(reads)
+        reads
     }
 
     /// The writes of some keys in the uncommitted end of a serving writer's log.

@@ -48,6 +48,8 @@ pub(super) struct Copies {
     known: BTreeMap<MigrationId, Export>,
     /// Present while a target copies entries.
     credit: Option<Credit>,
+    /// The migrations for which rows are being read, with the nodes that will get them.
+    pub(super) reading: BTreeMap<MigrationId, NodeId>,
 }
 
 /// The progress of one target.
@@ -132,11 +134,24 @@ impl Driver {
         }
 
         let part_bytes = self.config.store.part_bytes.min(request.bytes_max);
-        let copied = match &request.from {
-            CopyPosition::Rows { after } => Some(self.copy_rows(migration, after, part_bytes)?),
-            CopyPosition::Entries { after } => self.copy_entries(migration, *after, part_bytes)?,
-        };
+        match request.from {
+            CopyPosition::Rows { .. } => self.copy_rows(from, epoch, request, part_bytes),
+            CopyPosition::Entries { after } => {
+                let copied = self.copy_entries(migration, after, part_bytes)?;
+                self.send_copy(from, epoch, request, copied);
+                Ok(())
+            }
+        }
+    }
 
+    fn send_copy(
+        &mut self,
+        to: NodeId,
+        epoch: Epoch,
+        request: CopyRequest,
+        copied: Option<Copied>,
+    ) {
+        let migration = &request.migration;
         let export = &self.copies.known[&migration.id];
         let is_outpaced =
             self.log.bytes_from(export.copied.next()) > OUTPACED_FACTOR * export.row_bytes;
@@ -148,8 +163,7 @@ impl Driver {
             client_rate: self.client_rate(),
         };
 
-        self.transport.send(from, PeerMessage::CopyReply { epoch, reply });
-        Ok(())
+        self.transport.send(to, PeerMessage::CopyReply { epoch, reply });
     }
 
     /// Whether a node is a voter of a migration's target, as far as this node knows.
@@ -173,30 +187,45 @@ impl Driver {
         state.is_some_and(|state| state.gives_copies(migration.id, migration.since))
     }
 
-    /// The part of the snapshot after a row. `after` is empty for the first part.
+    /// Reads the part of the snapshot that a target asks for, and sends it.
     fn copy_rows(
         &mut self,
-        migration: &Migration,
-        after: &Bytes,
+        to: NodeId,
+        epoch: Epoch,
+        request: CopyRequest,
         part_bytes: usize,
-    ) -> Result<Copied, NodeError> {
-        let at = self.store.applied().version.offset;
-        let part = self.store.copy(&migration.slots, after, migration.source, part_bytes)?;
-        let change = if after.is_empty() {
-            SlotChange::Begin { at }
-        } else {
-            SlotChange::Part { at, is_last: part.is_last }
-        };
+    ) -> Result<(), NodeError> {
+        let CopyPosition::Rows { after } = request.from.clone() else { return Ok(()) };
+        let id = request.migration.id;
+        if self.copies.reading.contains_key(&id) || !self.reads.has_room_for_range() {
+            return Ok(()); // The target asks again.
+        }
+        self.copies.reading.insert(id, to);
 
         // The target needs all entries since the first part, so the log is kept from there.
-        let export = self.copies.note(migration.id, after.is_empty().then_some(at));
-        export.row_bytes += part.rows.len() as u64;
+        let is_first = after.is_empty();
+        let at = self.store.applied().version.offset;
+        self.copies.note(id, is_first.then_some(at));
 
-        Ok(Copied {
-            entry: entry_of(migration, change, part.rows),
-            last: part.last,
-            is_caught_up: false,
-        })
+        let Migration { slots, source, .. } = request.migration.clone();
+        self.read_range(
+            move |view| view.copy(&slots, &after, source, part_bytes),
+            move |driver, part| {
+                driver.copies.reading.remove(&id);
+                let Some(part) = part else { return driver.on_copy_request(to, epoch, request) };
+                driver.copies.note(id, None).row_bytes += part.rows.len() as u64;
+
+                let change = if is_first {
+                    SlotChange::Begin { at }
+                } else {
+                    SlotChange::Part { at, is_last: part.is_last }
+                };
+                let entry = entry_of(&request.migration, change, part.rows);
+                let copied = Copied { entry, last: part.last, is_caught_up: false };
+                driver.send_copy(to, epoch, request, Some(copied));
+                Ok(())
+            },
+        )
     }
 
     /// The writes after an entry, up to the `Freeze`. `None` if the log no longer has them.
@@ -247,7 +276,7 @@ impl Driver {
             self.copies.credit = None;
         }
 
-        let entries = self.without_overwritten(entries)?;
+        let entries = self.without_overwritten(entries);
         let rows = copied_entries(&entries, &migration.slots, migration.source);
         Ok(Some(Copied {
             entry: entry_of(migration, change, rows),
@@ -257,19 +286,16 @@ impl Driver {
     }
 
     /// Removes the large values that a later committed entry replaces. The target gets that entry,
-    /// too, before it serves the key (R20).
-    fn without_overwritten(&self, entries: Vec<Entry>) -> Result<Vec<Entry>, NodeError> {
-        let mut kept = Vec::with_capacity(entries.len());
-        for entry in entries {
-            if let Operation::Set { key, value } = &entry.operation
-                && value.len() >= LARGE_VALUE_BYTES
-                && self.store.get(key)?.is_some_and(|stored| stored.version > entry.version)
-            {
-                continue;
+    /// too, before it serves the key (R20). Only the memtables are asked, which saves the disk.
+    fn without_overwritten(&self, mut entries: Vec<Entry>) -> Vec<Entry> {
+        entries.retain(|entry| match &entry.operation {
+            Operation::Set { key, value } if value.len() >= LARGE_VALUE_BYTES => {
+                let recent = self.store.look_up(key).flatten();
+                recent.is_none_or(|recent| recent.version <= entry.version)
             }
-            kept.push(entry);
-        }
-        Ok(kept)
+            _ => true,
+        });
+        entries
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use crate::blocking::blocking;
+use crate::blocking::on_disk;
 use crate::data_dir::DirLock;
 use crate::fs::FileSystem;
 use crate::store::{Position, Replacement, StoreError, snapshot};
@@ -38,8 +38,7 @@ pub(crate) struct LoadedSnapshot {
 /// The running job, and the resources that jobs need.
 pub(super) struct Jobs {
     pub(super) file_system: Arc<dyn FileSystem>,
-    /// Held by each job, so the directory stays locked if a job outlives its node.
-    dir_lock: Arc<DirLock>,
+    pub(super) dir_lock: Arc<DirLock>,
     done: mpsc::UnboundedSender<Result<JobResult, StoreError>>,
     pub(super) is_busy: bool,
 }
@@ -66,12 +65,7 @@ impl Jobs {
         let file_system = Arc::clone(&self.file_system);
         tokio::spawn(async move {
             file_system.spend_job_time().await;
-            let result = blocking(move || {
-                let result = job();
-                drop(dir_lock);
-                result
-            })
-            .await;
+            let (result, _) = on_disk(&file_system, dir_lock, job).await;
             file_system.spend_job_time().await;
 
             let _ = done.send(result); // The driver may have ended.

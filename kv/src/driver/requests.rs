@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kv_core::migration::SlotState;
 use kv_core::{
     Condition, Epoch, Input, Level, Operation, Outcome, Refusal, RequestId, Slot, SlotRange,
@@ -10,11 +11,13 @@ use kv_core::{
 use tokio::time::Instant;
 
 use super::Driver;
+use crate::admission::ClientAddress;
 use crate::error::NodeError;
 use crate::handle::{DriverRequest, ReplyTo};
 use crate::request::{Reply, ReplyKind, Request};
 use crate::scan::{Page, Row, Scan};
 use crate::status::{NodeStats, ReplicaProgress, Status};
+use crate::store::{PAGE_SLOTS, Store, StoredPage, StoredValue};
 
 /// A request whose client waits for a reply.
 #[derive(Debug)]
@@ -23,9 +26,33 @@ pub(super) struct PendingRequest {
     slot: Slot,
     pub(super) deadline: Instant,
     reply: ReplyTo,
+    /// Whether it waits for a read of the disk. The replica does not have it meanwhile.
+    pub(super) is_at_disk: bool,
+    /// The row of its key below the memtables, once that is known (`reads.rs`).
+    pub(super) stored: Option<Option<StoredValue>>,
+    /// Size of the rows that were fetched for it.
+    pub(super) fetched_bytes: usize,
 }
 
 impl PendingRequest {
+    pub(super) fn client(&self) -> ClientAddress {
+        self.reply.client
+    }
+
+    /// Whether its result depends on the row of its key.
+    pub(super) fn needs_row(&self) -> bool {
+        matches!(self.request, Request::Get { .. } | Request::WriteIf { .. })
+    }
+
+    pub(super) fn key(&self) -> Bytes {
+        self.request.key().clone()
+    }
+
+    /// The present row of its key, unless that must be fetched first.
+    pub(super) fn row(&self, store: &Store) -> Option<Option<StoredValue>> {
+        store.look_up(self.request.key()).or_else(|| self.stored.clone())
+    }
+
     pub(super) fn arrived(&self) -> Instant {
         self.reply.arrived
     }
@@ -72,24 +99,26 @@ impl Driver {
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
                 DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
                 DriverRequest::Request(request, timeout, reply) => {
-                    self.on_client_request(request, timeout, reply)?;
+                    if let Some(id) = self.register(request, timeout, reply) {
+                        self.start_request(id)?;
+                    }
                 }
             }
         }
         Ok(())
     }
 
-    /// Starts a read, or holds a write for the next batch.
-    fn on_client_request(
-        &mut self,
-        request: Request,
-        timeout: Duration,
-        reply: ReplyTo,
-    ) -> Result<(), NodeError> {
-        let Some(id) = self.register(request.clone(), timeout, reply) else { return Ok(()) };
+    /// Starts a read, or holds a write for the next batch. If it needs a row from the disk, it
+    /// comes here again with that.
+    pub(super) fn start_request(&mut self, id: RequestId) -> Result<(), NodeError> {
+        let waiting = &self.waiting[&id];
+        if self.will_read_at_once(waiting) && waiting.row(&self.store).is_none() {
+            self.fetch_row(id);
+            return Ok(());
+        }
 
         // The condition of a write stays with the waiting client until the batch is proposed (R37).
-        match request {
+        match waiting.request.clone() {
             Request::Get { level, token, .. } => {
                 self.read(id, level, token.filter(|_| level == Level::Replica))?;
             }
@@ -102,6 +131,17 @@ impl Driver {
             }
         }
         Ok(())
+    }
+
+    /// Whether a request needs its row now. One that is only redirected does not, and neither does
+    /// one that first waits for the entry of its token.
+    fn will_read_at_once(&self, waiting: &PendingRequest) -> bool {
+        match waiting.request {
+            Request::Get { level: Level::Replica, token, .. } => {
+                token.is_none_or(|token| token <= self.store.applied().version)
+            }
+            _ => waiting.needs_row() && self.replica.role_of().is_some(),
+        }
     }
 
     fn read(
@@ -136,7 +176,16 @@ impl Driver {
         let deadline = reply.arrived + timeout;
 
         self.deadlines.insert((deadline, id));
-        self.waiting.insert(id, Box::new(PendingRequest { request, slot, deadline, reply }));
+        let waiting = PendingRequest {
+            request,
+            slot,
+            deadline,
+            reply,
+            is_at_disk: false,
+            stored: None,
+            fetched_bytes: 0,
+        };
+        self.waiting.insert(id, Box::new(waiting));
         Some(id)
     }
 
@@ -188,10 +237,12 @@ impl Driver {
     fn take_waiting(&mut self, request: RequestId) -> Option<Box<PendingRequest>> {
         let waiting = self.waiting.remove(&request)?;
         self.deadlines.remove(&(waiting.deadline, request));
+        self.reads.cancel(request);
+        self.reads.kept_bytes -= waiting.fetched_bytes;
         Some(waiting)
     }
 
-    /// Reads the engine and replies. After a lease read, the clock is checked again (R16). If the
+    /// Reads the store and replies. After a lease read, the clock is checked again (R16). If the
     /// lease has expired in the meantime, the result is discarded, and the read is repeated with
     /// level `quorum`.
     pub(super) fn perform_read(
@@ -207,9 +258,12 @@ impl Driver {
             return Ok(());
         }
 
-        let (found, mut kind) = match &waiting.request {
-            Request::Scan(scan) => (None, ReplyKind::Page(Box::new(self.page(scan)?))),
-            other => (self.store.get(other.key())?, ReplyKind::Key),
+        // A scan reads the content of this moment, too, since the driver applies nothing before it
+        // has taken the view.
+        let found = if waiting.needs_row() { waiting.row(&self.store) } else { Some(None) };
+        let Some(found) = found else {
+            self.fetch_row(request);
+            return Ok(());
         };
 
         // A check before the read is not enough: the process could be paused between the two.
@@ -219,10 +273,14 @@ impl Driver {
             return Ok(());
         }
 
+        if let Request::Scan(scan) = &waiting.request {
+            return self.read_page(request, scan.clone());
+        }
         let (Some(waiting), Some(shard)) = (self.take_waiting(request), self.shard) else {
             return Ok(());
         };
 
+        let mut kind = ReplyKind::Key;
         let version = found.as_ref().map(|found| found.version);
         let version_shard = found.as_ref().and_then(|found| found.shard);
         let present = self.versioned(found);
@@ -255,18 +313,50 @@ impl Driver {
         Ok(())
     }
 
-    /// Reads a page. It ends before the first slot that this shard does not serve now (R38).
-    fn page(&self, scan: &Scan) -> Result<Page, NodeError> {
-        let is_served = |slot: Slot| self.replica.slot_state(slot).admits_read();
-        let page = self.store.scan(scan, is_served)?;
+    /// Reads a page, and replies. It ends before the first slot that this shard does not serve now
+    /// (R38).
+    fn read_page(&mut self, request: RequestId, scan: Box<Scan>) -> Result<(), NodeError> {
+        let Some(shard) = self.shard.filter(|_| self.reads.has_room_for_range()) else {
+            self.perform_reply(request, Outcome::Fail(Refusal::Busy));
+            return Ok(());
+        };
+        self.waiting.entry(request).and_modify(|waiting| waiting.is_at_disk = true);
 
+        let mut slots = (scan.slot().number()..).map_while(Slot::new).take(PAGE_SLOTS);
+        let first_unserved = slots.find(|&slot| !self.replica.slot_state(slot).admits_read());
+        let reply = Reply {
+            version: None,
+            ..Reply::written(
+                self.store.applied().version,
+                shard,
+                self.since(scan.slot()),
+                self.config.id,
+            )
+        };
+
+        self.read_range(
+            move |view| Ok((view.scan(&scan, |slot| Some(slot) != first_unserved)?, scan)),
+            move |driver, found| {
+                let Some(waiting) = driver.waiting.get_mut(&request) else { return Ok(()) };
+                waiting.is_at_disk = false;
+                let Some((page, scan)) = found else { return driver.start_request(request) };
+
+                let kind = ReplyKind::Page(Box::new(driver.page(&scan, page)));
+                let waiting = driver.take_waiting(request).expect("its client waits");
+                waiting.reply.send(Outcome::Ok(Reply { kind, ..reply }));
+                Ok(())
+            },
+        )
+    }
+
+    fn page(&self, scan: &Scan, page: StoredPage) -> Page {
         let rows = page.rows.into_iter().map(|row| Row {
             key: row.key,
             value: scan.values.then_some(row.value),
             etag: self.etag(row.version),
         });
         let cursor = page.next.map(|next| scan.cursor_at(self.cluster_id(), next.slot, next.after));
-        Ok(Page { rows: rows.collect(), cursor })
+        Page { rows: rows.collect(), cursor }
     }
 
     /// The epoch in which the shard got a slot.
@@ -305,7 +395,7 @@ impl Driver {
             followers: self.followers(),
             log_bytes: self.log.bytes(),
             engine_bytes: self.engine_bytes,
-            requests_queued: self.queued.requests + self.backlog.len() as u64,
+            requests_queued: self.queued.requests + (self.backlog.len() + self.reads.len()) as u64,
             requests_in_flight: self.waiting.len() as u64,
             messages_queued: self.queued.messages,
         }

@@ -479,6 +479,7 @@ impl Driver {
         // The store switches first. If the node crashes before the log is reset, recovery restarts
         // the log at the snapshot.
         self.store.switch(&file_system, loaded.engine).await?;
+        self.forget_rows();
         self.events.stored(self.store.applied(), &self.store.view()?);
         self.engine_bytes = self.store.engine().bytes_on_disk().unwrap_or_default();
 

@@ -20,7 +20,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 impl Driver {
     /// Starts the next job, if there is one and no other job runs.
     pub(super) fn start_next_job(&mut self) -> Result<(), NodeError> {
-        if self.jobs.is_busy {
+        if self.jobs.is_busy || (self.reads.needs_calm() && !self.store.is_full()) {
             return Ok(());
         }
 
@@ -88,6 +88,7 @@ impl Driver {
                 self.reclaims.is_done = false;
 
                 let version = position.names.end();
+                self.keep_recent_rows();
                 self.store.end_checkpoint(position);
                 self.record(Event::Checkpoint(version));
 

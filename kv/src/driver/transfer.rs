@@ -163,8 +163,10 @@ impl Driver {
         epoch: Epoch,
         nonce: u64,
     ) -> Result<(), NodeError> {
-        for lane in [Lane::Control, Lane::Data] {
-            self.transport.send(from, PeerMessage::Pong { epoch, nonce, lane });
+        // A part that is still being read is not lost.
+        self.transport.send(from, PeerMessage::Pong { epoch, nonce, lane: Lane::Control });
+        if !self.copies.reading.values().any(|receiver| *receiver == from) {
+            self.transport.send(from, PeerMessage::Pong { epoch, nonce, lane: Lane::Data });
         }
 
         // The ping of a follower is about a snapshot, and counts like its request.

@@ -31,7 +31,10 @@ pub struct EngineKind {
 enum Layout {
     File(OpenFile),
     /// `open` is `None` if this build lacks the engine.
-    Directory { marker: &'static str, open: Option<OpenDirectory> },
+    Directory {
+        marker: &'static str,
+        open: Option<OpenDirectory>,
+    },
 }
 
 impl EngineKind {

@@ -46,33 +46,33 @@ pub(super) fn open(
     disk: Option<DiskSpace>,
     config: EngineConfig,
 ) -> Result<Box<dyn Engine>, EngineError> {
-        let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
-        let mut blocks = BlockBasedOptions::default();
-        blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
-        // Indexes and filters stay in memory outside of the cache, about 2 bytes for each key, so a
-        // read needs no cache lookup for them.
-        blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-        blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+    let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
+    // Indexes and filters stay in memory outside of the cache, about 2 bytes for each key, so a
+    // read needs no cache lookup for them.
+    blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+    blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
 
-        let mut options = rocksdb::Options::default();
-        options.create_if_missing(true);
-        options.set_block_based_table_factory(&blocks);
-        // This build includes no compression library.
-        options.set_compression_type(DBCompressionType::None);
-        options.set_write_buffer_size(MEMTABLE_BYTES);
-        options.set_max_write_buffer_number(MEMTABLES_MAX);
-        options.set_max_background_jobs(BACKGROUND_JOBS);
-        options.set_max_open_files(OPEN_FILES_MAX);
-        options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_keep_log_file_num(2);
+    let mut options = rocksdb::Options::default();
+    options.create_if_missing(true);
+    options.set_block_based_table_factory(&blocks);
+    // This build includes no compression library.
+    options.set_compression_type(DBCompressionType::None);
+    options.set_write_buffer_size(MEMTABLE_BYTES);
+    options.set_max_write_buffer_number(MEMTABLES_MAX);
+    options.set_max_background_jobs(BACKGROUND_JOBS);
+    options.set_max_open_files(OPEN_FILES_MAX);
+    options.set_level_compaction_dynamic_level_bytes(true);
+    options.set_keep_log_file_num(2);
 
-        let file_bytes = disk.map_or(u64::MAX, |disk| disk.total / FILES_PER_DISK);
-        let file_bytes = file_bytes.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
-        options.set_target_file_size_base(file_bytes);
-        // These two grow with each flush, and no delete would shrink them.
-        options.set_max_log_file_size(file_bytes as usize);
-        options.set_max_manifest_file_size(file_bytes as usize);
-        options.set_manifest_preallocation_size(0);
+    let file_bytes = disk.map_or(u64::MAX, |disk| disk.total / FILES_PER_DISK);
+    let file_bytes = file_bytes.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX);
+    options.set_target_file_size_base(file_bytes);
+    // These two grow with each flush, and no delete would shrink them.
+    options.set_max_log_file_size(file_bytes as usize);
+    options.set_max_manifest_file_size(file_bytes as usize);
+    options.set_manifest_preallocation_size(0);
 
     Ok(Box::new(RocksdbEngine { database: DB::open(&options, dir)? }))
 }

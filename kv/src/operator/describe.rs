@@ -38,7 +38,11 @@ impl Description {
     ///
     /// # Errors
     /// Fails if the node is running or its directory cannot be read.
-    pub async fn of(directory: &Arc<dyn FileSystem>, engines: &[EngineKind], seed: u64) -> Result<Self, NodeError> {
+    pub async fn of(
+        directory: &Arc<dyn FileSystem>,
+        engines: &[EngineKind],
+        seed: u64,
+    ) -> Result<Self, NodeError> {
         let files = directory.as_ref();
         let (_lock, node) = data_dir::claim_as_owner(files).await?;
         let identity = data_dir::disk(files, seed).await?;

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::shutdown::stopping;
 use super::statuses::reply_or_status;
 use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, check_cluster, pipeline};
-use crate::admission::{Caller, ONLY_OPERATORS, ReplyPermit};
+use crate::admission::{Caller, ClientAddress, ONLY_OPERATORS, ReplyPermit};
 use crate::credentials::is_direct;
 use crate::forward::Forwarder;
 use crate::handle::NodeHandle;
@@ -44,7 +44,11 @@ impl KvService {
     }
 
     /// Answers one request of a stream.
-    fn answer_streamed(self: Arc<Self>, request: proto::PipelineRequest) -> pipeline::Answer {
+    fn answer_streamed(
+        self: Arc<Self>,
+        client: ClientAddress,
+        request: proto::PipelineRequest,
+    ) -> pipeline::Answer {
         let number = request.number;
         // The future is copied into its box, so it holds as little as possible.
         match wire::pipeline_request_from_proto(request) {
@@ -52,7 +56,7 @@ impl KvService {
                 let kind = wire::RequestKind::from(&request);
                 let slot = request.slot();
                 let (outcome, permit) =
-                    self.handle.request(request, bounded_timeout(deadline)).await;
+                    self.handle.request_of(client, request, bounded_timeout(deadline)).await;
                 (wire::pipeline_reply_to_proto(number, kind, self.node(), slot, outcome), permit)
             }),
             Err(error) => Box::pin(ready((wire::pipeline_rejected_to_proto(number, &error), None))),
@@ -82,6 +86,7 @@ impl KvService {
     ) -> Result<Response<R>, Status> {
         check_cluster(&self.handle, &call)?;
         let is_direct = is_direct(&call);
+        let client = client_of(&call);
         let (request, deadline) = decode(call.into_inner())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let slot = request.slot();
@@ -89,12 +94,12 @@ impl KvService {
         let answered = async {
             if is_direct {
                 let (outcome, permit) =
-                    self.handle.request(request, bounded_timeout(deadline)).await;
+                    self.handle.request_of(client, request, bounded_timeout(deadline)).await;
                 return Ok(respond(encode(self.node(), slot, outcome), permit));
             }
 
             let (outcome, permit) =
-                self.forwarder.perform(request, bounded_timeout(deadline)).await;
+                self.forwarder.perform(client, request, bounded_timeout(deadline)).await;
             let reply = reply_or_status(outcome)?;
             let node = wire::ReplyingNode { id: reply.node, ..self.node() };
             Ok(respond(encode(node, slot, Outcome::Ok(reply)), permit))
@@ -123,7 +128,8 @@ impl Kv for KvService {
     ) -> Result<Response<Self::PipelineStream>, Status> {
         check_cluster(&self.handle, &request)?;
         let service = Arc::new(self.clone());
-        let answer = move |request| Arc::clone(&service).answer_streamed(request);
+        let client = client_of(&request);
+        let answer = move |request| Arc::clone(&service).answer_streamed(client, request);
         let replies = pipeline::replies(request.into_inner(), Box::pin(self.stopped()), answer);
         Ok(Response::new(Box::pin(replies)))
     }
@@ -271,6 +277,11 @@ fn respond<T>(reply: T, permit: Option<ReplyPermit>) -> Response<T> {
         response.extensions_mut().insert(permit);
     }
     response
+}
+
+/// The connection of a call. Without admission control, the server of gRPC knows it.
+fn client_of<T>(call: &Request<T>) -> ClientAddress {
+    call.extensions().get().copied().unwrap_or_else(|| ClientAddress(call.remote_addr()))
 }
 
 /// Whether the caller may do what only operators may. Without admission control, any caller may.

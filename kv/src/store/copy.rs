@@ -5,7 +5,7 @@ use kv_core::limits::ROWS_BYTES_MAX;
 use kv_core::{Entry, Operation, ShardId, SlotRange, slot_of};
 
 use super::scan::RowRange;
-use super::{Store, StoreError, StoredValue, rows};
+use super::{StoreError, StoredValue, View, rows};
 
 /// The next rows of some slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct CopiedRows {
     pub is_last: bool,
 }
 
-impl Store {
+impl View {
     /// Reads the rows of some slots, tombstones included, in the order of slots and keys. It begins
     /// after the row `after`, which is empty for the first rows. `shard` is this store's shard, to
     /// whose log the versions belong. It ends with the row that reaches `part_bytes`.
@@ -32,8 +32,6 @@ impl Store {
         shard: ShardId,
         part_bytes: usize,
     ) -> Result<CopiedRows, StoreError> {
-        self.refuse_if_poisoned()?;
-
         let mut copied = BytesMut::new();
         // `last` is never empty, because an empty `after` would start the copy again.
         let mut last = rows::first_row(0).max(Bytes::copy_from_slice(after));

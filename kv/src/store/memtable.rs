@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::SlotRange;
@@ -17,8 +18,9 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 /// Rows applied since a checkpoint.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemTable {
-    /// The rows by slot. A search then compares few keys, each of which costs a cache miss.
-    slots: BTreeMap<u16, BTreeMap<Bytes, StoredValue>>,
+    /// The rows by slot. A search then compares few keys, each of which costs a cache miss. A
+    /// clone shares the slots until they change.
+    slots: BTreeMap<u16, Arc<BTreeMap<Bytes, StoredValue>>>,
     /// The slots whose older rows, here and in the engine, were removed.
     cleared: Vec<SlotRange>,
     log_bytes: u64,
@@ -40,7 +42,7 @@ impl MemTable {
             let removed_bytes: u64 = self
                 .slots
                 .extract_if(range.start()..range.end(), |_, _| true)
-                .flat_map(|(_, rows)| rows)
+                .flat_map(|(_, rows)| Arc::unwrap_or_clone(rows))
                 .map(|(row, found)| ROW_OVERHEAD_BYTES + size(&row, &found))
                 .sum();
             self.memory_bytes -= removed_bytes;
@@ -64,7 +66,8 @@ impl MemTable {
 
         // A row that is replaced frees its memory, but its entry stays in the log.
         let key_bytes = row.len();
-        if let Some(before) = self.slots.entry(rows::slot(&row)).or_default().insert(row, found) {
+        let slot = Arc::make_mut(self.slots.entry(rows::slot(&row)).or_default());
+        if let Some(before) = slot.insert(row, found) {
             self.memory_bytes -= ROW_OVERHEAD_BYTES + key_bytes as u64 + value_bytes(&before);
         } else {
             self.row_count += 1;
@@ -88,7 +91,7 @@ impl MemTable {
 
     /// All rows, in order.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Bytes, &StoredValue)> {
-        self.slots.values().flatten()
+        self.slots.values().flat_map(|rows| rows.iter())
     }
 
     /// The rows in a range that is not reversed, in order.

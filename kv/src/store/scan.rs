@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_core::{Slot, Version};
 
-use super::{Store, StoreError, StoredValue, memtable, rows};
+use super::{StoreError, StoredValue, View, memtable, rows};
 use crate::scan::Scan;
 
 /// A page ends after this many bytes of rows were read, whether it returns them or not.
 const PAGE_BYTES: usize = 256 * 1024;
 /// A page ends after this many slots. Each costs a search in the engine.
-const PAGE_SLOTS: usize = 256;
+pub(crate) const PAGE_SLOTS: usize = 256;
 /// Size in bytes of one read of the engine for a page.
 const READ_BYTES: usize = 32 * 1024;
 
@@ -45,15 +45,13 @@ pub(super) struct RowRange {
     pub(super) upto: Bytes,
 }
 
-impl Store {
+impl View {
     /// Reads one page of a scan, from slots for which `is_served` holds.
     pub(crate) fn scan(
         &self,
         scan: &Scan,
         is_served: impl Fn(Slot) -> bool,
     ) -> Result<StoredPage, StoreError> {
-        self.refuse_if_poisoned()?;
-
         let mut page = Vec::new();
         let mut bytes = 0;
         let slots = (scan.slot().number()..).map_while(Slot::new);
@@ -103,7 +101,7 @@ impl Store {
         let mut found = BTreeMap::new();
         for (row, value) in stored {
             let value = rows::decode_row(&row, value)?;
-            let is_stale = memtable::is_in(&self.durable.stale, &row);
+            let is_stale = memtable::is_in(&self.stale, &row);
             found.insert(row, (!is_stale).then_some(value));
         }
 

@@ -1,4 +1,4 @@
-//! A consistent view of a store, for a thread that reads all its content while writes continue.
+//! A consistent view of a store, for a thread that reads much of it while writes continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,8 @@ impl View {
         Ok(is_complete.then(|| hasher.finalize()))
     }
 
-    fn is_current(&self) -> bool {
+    /// Whether the engine still has the content of the view. If not, what was read is void.
+    pub(crate) fn is_current(&self) -> bool {
         self.changes.load(Ordering::Acquire) == self.at_change
     }
 

@@ -2,8 +2,8 @@
 //! failures.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use kv::engine::{Change, Engine, EngineConfig, EngineError, EngineKind, open};
@@ -64,8 +64,7 @@ fn a_failed_step_of_a_compaction_loses_nothing() {
             let dir = MemoryFileSystem::default();
             dir.open(&name).unwrap().write_at(0, &bytes).unwrap();
             dir.set_disk_space(DiskSpace { free: 1 << 24, total: 1 << 30 });
-            let fault =
-                Arc::new(Fault { at, kind, steps: AtomicUsize::new(0) });
+            let fault = Arc::new(Fault { at, kind, steps: AtomicUsize::new(0) });
             drop(opened(EngineKind::REDB, &fault.watch(&dir)));
             if !fault.has_fired() {
                 let after = dir.open(&name).unwrap().len().unwrap();

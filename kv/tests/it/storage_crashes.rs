@@ -157,7 +157,8 @@ impl Incarnation {
         self.note(before);
         let generation = self.store.generation().next(kind);
         let options = engine::EngineConfig::default();
-        let loaded = snapshot::load(&self.files, &written, generation, options, Reserve(0)).unwrap();
+        let loaded =
+            snapshot::load(&self.files, &written, generation, options, Reserve(0)).unwrap();
         self.store.switch(&self.files, loaded).await.unwrap();
         self.note(end);
         self.log.restart(names(end));

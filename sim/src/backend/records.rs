@@ -4,8 +4,8 @@
 use kv::coordination::snapshot::read_records;
 use kv::coordination::{CoordinationError, registry};
 use kv::data_dir::DataDirError;
-use kv::error::NodeError;
 use kv::engine::EngineKind;
+use kv::error::NodeError;
 use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, restore_records};
 use kv::stored_records::Known;

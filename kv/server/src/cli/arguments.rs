@@ -6,6 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::net::is_address;
+use crate::security::{ClientFiles, client_access};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use kv::client::{Client, ClientConfig, ReplicaChoice};
@@ -14,8 +16,6 @@ use kv::error::ClientError;
 use kv::units::HumanDuration;
 use kv::wire::{WireError, check_key, check_value};
 use kv_core::{NodeId, SlotRange};
-use crate::net::is_address;
-use crate::security::{ClientFiles, client_access};
 use serde::{Deserialize, Serialize};
 
 use super::usage;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::backup::{self, Fill, FillCounts, Manifest, Progress};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -9,7 +10,6 @@ use kv::client::{Client, ClientConfig};
 use kv::units::ByteSize;
 use kv_core::SlotRange;
 use kv_core::placement::slot_list;
-use crate::backup::{self, Fill, FillCounts, Manifest, Progress};
 use serde_json::json;
 
 use super::arguments::{self, RetryFlags, Target};

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::admission::Admission;
+use crate::grpc::start_node;
+use crate::http::{HttpServer, KnownHosts};
 use anyhow::Context as _;
 use clap::Args;
 use kv::config::{
@@ -17,9 +20,6 @@ use kv::handle::NodeHandle;
 use kv::node::Node;
 use kv::status::{ClusterMap, ShardView};
 use kv_core::{NodeId, ShardId};
-use crate::admission::Admission;
-use crate::grpc::start_node;
-use crate::http::{HttpServer, KnownHosts};
 use tokio::sync::mpsc;
 
 use super::arguments::seed;

@@ -6,9 +6,9 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow};
 use crate::admission::Limits;
 use crate::security::{AuthFiles, TlsFiles};
+use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 
 mod check;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::repair::{RepairReport, Source, repair};
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use kv::data_dir;
@@ -13,7 +14,6 @@ use kv::integrity;
 use kv::store;
 use kv::wal::inspection::inspect;
 use kv_core::NodeId;
-use crate::repair::{RepairReport, Source, repair};
 use serde_json::json;
 
 use super::arguments::CredentialFlags;
@@ -145,8 +145,7 @@ async fn migrate(to: EngineKind, dir: &Dir) -> anyhow::Result<Exit> {
         return Ok(Exit::Done);
     }
 
-    let migration =
-        store::migrate(&files, current, to, EngineConfig::default()).await?;
+    let migration = store::migrate(&files, current, to, EngineConfig::default()).await?;
 
     let (position, _) = store::inspect(&files, migration.to, EngineConfig::default())?;
     let log = inspect(files.as_ref(), &mut |_, _, _| {})?;

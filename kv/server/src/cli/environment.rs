@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 use anyhow::Context as _;
 use kv::config::{NodeConfig, Timing};
 use kv::coordination::Coordination;
@@ -14,7 +15,6 @@ use kv::environment::{Clock, Environment};
 use kv::events::{Events, clock};
 use kv::fs::os::OsFileSystem;
 use kv::transport::GrpcTransport;
-use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 
 use super::log::LoggedEvents;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::backup::next_page;
 use bytes::Bytes;
 use clap::Args;
 use kv::client::{Client, ReplicaChoice};
 use kv::scan::{self, Cursor, LIMIT_DEFAULT, Row};
-use crate::backup::next_page;
 use serde_json::json;
 
 use super::arguments::{Level, RetryFlags, Target};

@@ -11,6 +11,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::zookeeper::ZooKeeperAddress;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -19,7 +20,6 @@ use kv::credentials::Credentials;
 use kv::wire::Info;
 use kv_core::placement::Overview;
 use kv_core::{NodeId, SLOT_COUNT, ShardId, SlotRange};
-use crate::zookeeper::ZooKeeperAddress;
 use kv_testbed::ending::{Placement, SILENCE, Statuses};
 use kv_testbed::operator::Operator;
 use kv_testbed::order::Order;

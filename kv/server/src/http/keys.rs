@@ -30,7 +30,7 @@ use axum::http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use kv::admission::ReplyPermit;
+use kv::admission::{ClientAddress, ReplyPermit};
 use kv::error::{ClientError, Outcome};
 use kv::request::{Reply, Request};
 use kv::wire::{WireError, check_key, check_value};
@@ -44,6 +44,7 @@ use super::{HttpState, as_json, error_reply, refused};
 /// Parsed request: its path, query and headers.
 #[derive(Debug)]
 pub(super) struct KeyRequest {
+    client: ClientAddress,
     key: Bytes,
     level: Level,
     token: Option<SessionToken>,
@@ -67,6 +68,7 @@ impl<S: Send + Sync> FromRequestParts<S> for KeyRequest {
 
         let parameters = Parameters::of(parts, &["level", "token", "timeout", "if_value"])?;
         Ok(Self {
+            client: parts.extensions.get().copied().unwrap_or_default(),
             key,
             level: parameters.level()?,
             token: parameters.text("token").map(|text| token_of(&text)).transpose()?,
@@ -112,14 +114,14 @@ impl HttpState {
     /// Reads from this node, or else from the node that serves the key. The reply may need a permit
     /// until it has been sent.
     async fn read(&self, request: KeyRequest) -> (Outcome<Reply>, Option<ReplyPermit>) {
-        let KeyRequest { key, level, token: session, deadline, .. } = request;
+        let KeyRequest { client, key, level, token: session, deadline, .. } = request;
         let request = Request::Get {
             key: key.clone(),
             level,
             token: session.map(|session| session.version),
             since: Epoch(0),
         };
-        let (outcome, permit) = self.node.request(request, deadline).await;
+        let (outcome, permit) = self.node.request_of(client, request, deadline).await;
 
         // The key may have moved since the session got its token (R30). A token of another shard
         // does not apply to the replicas of this one.
@@ -154,13 +156,13 @@ impl HttpState {
 
     /// Sets or deletes a key, at this node or else at the one that serves the key.
     async fn write(&self, request: KeyRequest, value: Option<Bytes>) -> Outcome<Reply> {
-        let KeyRequest { key, deadline, condition, .. } = request;
+        let KeyRequest { client, key, deadline, condition, .. } = request;
         let request = match (value, condition) {
             (value, Some(condition)) => Request::WriteIf { key, value, condition },
             (Some(value), None) => Request::Set { key, value },
             (None, None) => Request::Delete { key },
         };
-        let (outcome, _) = self.forwarder.perform(request, deadline).await;
+        let (outcome, _) = self.forwarder.perform(client, request, deadline).await;
         outcome
     }
 }

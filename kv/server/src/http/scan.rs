@@ -13,6 +13,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
+use kv::admission::ClientAddress;
 use kv::error::Outcome;
 use kv::request::Request;
 use kv::scan::{LIMIT_DEFAULT, LIMIT_MAX, Scan};
@@ -33,7 +34,9 @@ pub(super) async fn page(
     let deadline = parameters.deadline()?;
     scan.check(state.node.cluster_id())?;
 
-    let (outcome, _) = state.forwarder.perform(Request::Scan(Box::new(scan)), deadline).await;
+    // Pages have a queue of their own, in which connections do not matter.
+    let request = Request::Scan(Box::new(scan));
+    let (outcome, _) = state.forwarder.perform(ClientAddress::default(), request, deadline).await;
     let page = match outcome {
         Outcome::Ok(reply) => reply.into_page().expect("a scan returns a page"),
         Outcome::Fail(error) => return Ok(failed(&error)),

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use kv::admission::{AdmissionResult, Caller, ReplyPermit};
+use kv::admission::{AdmissionResult, Caller, ClientAddress, ReplyPermit};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -72,6 +72,9 @@ pub(crate) fn admit(
             admission.requests.count(result);
         }
     })?;
+
+    let client = ClientAddress(info.map(|info| info.address));
+    request.extensions.insert(client);
 
     // Handlers see a caller as an operator if the node does not restrict that role.
     request.extensions.insert(match caller {

@@ -91,12 +91,14 @@ async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
 
     let options = engine::EngineConfig::default();
     let own = shard.addresses[broken].clone();
-    let without_peers = repair(&files, &source(&own), None, None, EngineKind::BUILT_IN, options).await;
+    let without_peers =
+        repair(&files, &source(&own), None, None, EngineKind::BUILT_IN, options).await;
     let error = without_peers.unwrap_err();
     assert!(error.is::<ClientError>(), "{error:?}");
 
     let peer = shard.addresses[(broken + 1) % 3].clone();
-    let done = repair(&files, &source(&peer), None, None, EngineKind::BUILT_IN, options).await.unwrap();
+    let done =
+        repair(&files, &source(&peer), None, None, EngineKind::BUILT_IN, options).await.unwrap();
     assert!(done.at > Version::ZERO);
     let kept = done.aside.iter().find(|name| name.ends_with(&sealed)).unwrap();
     let kept = std::fs::read(shard.dir.path().join(format!("{broken}/{kept}"))).unwrap();
@@ -290,7 +292,8 @@ async fn records_of_a_lost_coordination_service_are_restored_from_the_nodes() {
     let session = shard.service.connect().await.unwrap();
     let mut described = Vec::new();
     for index in [0, 2] {
-        described.push(Description::of(&shard.files(index), EngineKind::BUILT_IN, 7).await.unwrap());
+        described
+            .push(Description::of(&shard.files(index), EngineKind::BUILT_IN, 7).await.unwrap());
     }
     let restore = async |described: &[Description]| {
         restore_records(session.as_ref(), described, &Lost::Nodes([].into()), false).await
@@ -340,7 +343,14 @@ async fn empty_directory_is_repaired_for_the_node_that_is_named() {
 
     let (files, peer) = (shard.files(replaced), source(&shard.addresses[peer]));
     let node = NodeId(replaced as u64 + 1);
-    let done = repair(&files, &peer, Some(node), None, EngineKind::BUILT_IN, engine::EngineConfig::default());
+    let done = repair(
+        &files,
+        &peer,
+        Some(node),
+        None,
+        EngineKind::BUILT_IN,
+        engine::EngineConfig::default(),
+    );
     let done = done.await.unwrap();
     assert_eq!(done.node, node);
     assert!(done.at > Version::ZERO);
@@ -360,7 +370,9 @@ async fn a_repair_asks_only_another_member_of_the_same_shard() {
     let dir = tempfile::tempdir().unwrap();
     let files: Arc<dyn FileSystem> = Arc::new(OsFileSystem::open(dir.path()).unwrap());
     let refusal = async |files: &Arc<dyn FileSystem>| {
-        let done = repair(files, &source(&shard.addresses[0]), None, None, EngineKind::BUILT_IN, options).await;
+        let done =
+            repair(files, &source(&shard.addresses[0]), None, None, EngineKind::BUILT_IN, options)
+                .await;
         done.unwrap_err().to_string()
     };
 

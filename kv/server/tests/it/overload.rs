@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use kv::admission::ClientAddress;
 use kv::client::{Client, ClientConfig};
 use kv::engine::EngineKind;
 use kv::error::ClientError;
@@ -77,7 +78,9 @@ async fn saturated_link_of_a_forwarding_node_causes_no_unknown_outcome() {
     let forwarder = Forwarder::new(node.clone(), shard.client());
 
     let set = Request::Set { key: "key".into(), value: vec![0; VALUE_BYTES].into() };
-    let write = async |_| forwarder.perform(set.clone(), Duration::from_secs(8)).await.0;
+    let write = async |_| {
+        forwarder.perform(ClientAddress::default(), set.clone(), Duration::from_secs(8)).await.0
+    };
     are_ok_or_busy(&shard, join_all((0..160).map(write)).await);
 }
 

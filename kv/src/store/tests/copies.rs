@@ -73,7 +73,11 @@ async fn target_has_the_rows_of_the_source_in_the_end() {
         let mut parts = 0;
         let mut is_last = false;
         while !is_last {
-            let part = source.copy(&slots, &after, SOURCE, source.config.part_bytes).unwrap();
+            let part = source
+                .view()
+                .unwrap()
+                .copy(&slots, &after, SOURCE, source.config.part_bytes)
+                .unwrap();
             let at = source.applied().version.offset;
             let begins = after.is_empty();
             is_last = part.is_last && !begins;

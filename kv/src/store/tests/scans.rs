@@ -12,7 +12,7 @@ pub(super) fn all(store: &Store, prefix: impl AsRef<[u8]>, limit: u32) -> Vec<(B
     let mut scan = Scan { prefix, limit, ..Scan::default() };
     let mut found = Vec::new();
     loop {
-        let page = store.scan(&scan, |_| true).unwrap();
+        let page = store.view().unwrap().scan(&scan, |_| true).unwrap();
         let bytes: usize = page.rows.iter().map(|row| row.value.len()).sum();
         assert!(page.rows.len() <= limit as usize && bytes < 400_000, "a page is bounded");
         found.extend(page.rows.into_iter().map(|row| (row.key, row.value)));
@@ -78,6 +78,6 @@ async fn a_page_ends_before_a_slot_that_is_not_served() {
     let dir = dir(EngineKind::MEMORY);
     let store = open(&dir, EngineKind::MEMORY).await;
 
-    let page = store.scan(&Scan::default(), |slot| slot.number() != 9).unwrap();
+    let page = store.view().unwrap().scan(&Scan::default(), |slot| slot.number() != 9).unwrap();
     assert_eq!(page.next, Slot::new(9).map(|slot| Place { slot, after: Bytes::new() }));
 }

@@ -11,7 +11,8 @@ use kv::operator::restore::{Lost, RestoreError, Restored, RestoredShard, restore
 use kv_core::NodeId;
 use kv_core::placement::{names, slot_list};
 
-use crate::cli::engines;use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
+use crate::cli::engines;
+use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 

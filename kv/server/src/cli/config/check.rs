@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::zookeeper::ZooKeeperAddress;
 use anyhow::{Context as _, anyhow, bail};
 use kv::config::{ClusterConfig, NodeConfig, REPLICATION_FACTOR, Timing};
 use kv::engine::EngineConfig;
@@ -12,7 +13,6 @@ use kv::units::{ByteSize, HumanDuration};
 use kv::wal::WalConfig;
 use kv_core::NodeId;
 use kv_core::placement::{PlacementMode, Setting};
-use crate::zookeeper::ZooKeeperAddress;
 use tracing_subscriber::filter::Targets;
 
 use super::{ConfigFile, CoordinationKind};

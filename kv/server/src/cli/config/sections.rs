@@ -132,7 +132,9 @@ fn engine_name<S: Serializer>(kind: &Option<EngineKind>, serializer: S) -> Resul
     kind.map(EngineKind::name).serialize(serializer)
 }
 
-fn engine_named<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<EngineKind>, D::Error> {
+fn engine_named<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<EngineKind>, D::Error> {
     let name = String::deserialize(deserializer)?;
     crate::cli::engines::named(&name).map(Some).map_err(serde::de::Error::custom)
 }

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::zookeeper::{ZooKeeper, ZooKeeperAddress};
 use kv::coordination::registry::{NODES, node_of, shard_lock};
 use kv::coordination::{Coordination as _, CoordinationError, Session, SessionEvent, lock};
 use kv_core::{NodeId, SessionId, ShardId};
-use crate::zookeeper::{ZooKeeper, ZooKeeperAddress};
 use serde_json::json;
 use tokio::time::sleep;
 
