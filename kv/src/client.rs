@@ -309,8 +309,23 @@ impl Client {
         access: &Credentials,
     ) -> Result<Info, ClientError> {
         ConnectionPool::with_access(access)
-            .request_info(address, timeout, InfoRequest { digest })
+            .request_info(address, timeout, InfoRequest { digest, digest_at: None })
             .await
+    }
+
+    /// Like [`info`](Self::info) with a digest. The node computes it at the offset `at` if it
+    /// reaches that soon, and otherwise at its present one.
+    ///
+    /// # Errors
+    /// Fails if the node rejects the request or does not reply within `timeout`.
+    pub async fn digest(
+        address: &str,
+        timeout: Duration,
+        at: Option<kv_core::Offset>,
+        access: &Credentials,
+    ) -> Result<Info, ClientError> {
+        let request = InfoRequest { digest: true, digest_at: at.map(|at| at.0) };
+        ConnectionPool::with_access(access).request_info(address, timeout, request).await
     }
 
     /// Concurrently fetches the status of every voter in `map`. Nodes that do not reply within the

@@ -34,8 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::{
-    Event, Input, NodeId, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent, ShardId,
-    ShardRecord, Timer, Version,
+    Event, Input, NodeId, Offset, Outcome, Refusal, Replica, RequestId, SessionId, ShardEvent,
+    ShardId, ShardRecord, Timer, Version,
 };
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -51,8 +51,8 @@ use crate::events::Events;
 use crate::handle::DriverRequest;
 use crate::message::PeerMessage;
 use crate::metrics::Metrics;
-use crate::status::ClusterMap;
-use crate::store::{Applied, Store, StoreError};
+use crate::status::{ClusterMap, Status};
+use crate::store::{Applied, Store, StoreError, View};
 use crate::wal::{self, Synced, WalError};
 use backlog::Backlog;
 use copies::Copies;
@@ -180,6 +180,8 @@ pub(crate) struct Driver {
     /// Time at which files that are no longer needed are removed next.
     next_clean_up: Instant,
     queued: QueueLengths,
+    /// The request for a view of the store at an offset that it has not reached yet.
+    wanted_view: Option<(Offset, oneshot::Sender<(Status, View)>)>,
     /// Present after a `Leave`. It is notified when the node has stopped.
     leaving: Option<oneshot::Sender<()>>,
 }
@@ -231,6 +233,7 @@ impl Driver {
             phases: Phases::new(metrics),
             pace: Pace::new(),
             queued: QueueLengths::default(),
+            wanted_view: None,
             leaving: None,
         }
     }

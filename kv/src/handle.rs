@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kv_core::{NodeId, Outcome, Refusal, Version};
+use kv_core::{NodeId, Offset, Outcome, Refusal, Version};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -20,6 +20,9 @@ use crate::store::View;
 
 /// Maximum number of attempts to compute a digest. A checkpoint ends an attempt.
 const DIGEST_ATTEMPTS_MAX: u32 = 3;
+
+/// Longest wait for the offset at which a digest is wanted.
+const DIGEST_OFFSET_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of pages of scans that are read at a time. Others wait before the queue.
 const PAGES_MAX: usize = 2;
@@ -37,8 +40,9 @@ pub enum DriverRequest {
     Request(Request, Duration, ReplyTo),
     /// Requests a status report.
     Status(oneshot::Sender<Status>),
-    /// Requests a status report, and the content of the store at that moment.
-    View(oneshot::Sender<(Status, View)>),
+    /// Requests a status report, and the content of the store at that moment. That is when
+    /// the node has applied its log up to the offset, or at once if it already has.
+    View(Offset, oneshot::Sender<(Status, View)>),
     /// Requests a snapshot of all stored data.
     Snapshot(oneshot::Sender<OfferedSnapshot>),
     /// Steps down, if the node is the writer.
@@ -267,12 +271,16 @@ impl NodeHandle {
 
     /// Returns the status report with a digest of all data. The digest is omitted if concurrent
     /// writes keep invalidating it. Reads all data, outside the driver.
-    pub async fn status_with_digest(&self) -> Option<Status> {
+    ///
+    /// If the node reaches the offset `at` soon, the report and the digest are those of that moment.
+    pub async fn status_with_digest(&self, at: Option<Offset>) -> Option<Status> {
         let mut permit = self.digest.clone().acquire_owned().await.ok()?;
         for _ in 0..DIGEST_ATTEMPTS_MAX {
-            let (reply, seen) = oneshot::channel();
-            self.requests.send(DriverRequest::View(reply)).await.ok()?;
-            let (status, view) = seen.await.ok()?;
+            let wanted = self.view(at.unwrap_or(Offset::ZERO));
+            let (status, view) = match tokio::time::timeout(DIGEST_OFFSET_TIMEOUT, wanted).await {
+                Ok(seen) => seen?,
+                Err(_) => self.view(Offset::ZERO).await?,
+            };
 
             let digest;
             // The work holds the permit, since it continues if the caller stops waiting.
@@ -285,6 +293,12 @@ impl NodeHandle {
 
         drop(permit);
         self.status().await
+    }
+
+    async fn view(&self, at: Offset) -> Option<(Status, View)> {
+        let (reply, seen) = oneshot::channel();
+        self.requests.send(DriverRequest::View(at, reply)).await.ok()?;
+        seen.await.ok()
     }
 
     /// Returns the node's metrics in the text format of Prometheus.

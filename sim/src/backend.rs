@@ -65,6 +65,9 @@ use crate::system::directed::{DirectedStep, steps};
 use crate::system::{Settings, is_fenced};
 use crate::{network, watchdog};
 
+/// Cache of an engine whose reads are to reach the disk.
+const SMALL_CACHE_BYTES: u64 = 32 * 1024;
+
 /// Timeout for every shard of a new cluster to have a serving writer.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Poll interval while waiting for the cluster to be ready.
@@ -658,6 +661,10 @@ fn storage(scenario: &Scenario, settings: &Settings, seed: u64) -> Storage {
         None => rng.random_range(100..2000) + 2 * value_bytes,
     };
 
+    if let Some(time) = settings.read_time {
+        storage.read_time = time;
+        storage.store.engine.cache_bytes = SMALL_CACHE_BYTES;
+    }
     if let Some(bytes) = settings.segment_bytes {
         storage.wal.segment_bytes = bytes;
     }

@@ -40,6 +40,8 @@ use crate::tail::Tail;
 pub const SYNC_MIN: Duration = Duration::from_micros(500);
 /// Maximum fsync latency of a healthy disk, apart from rare tail latency.
 pub const SYNC_MAX: Duration = Duration::from_millis(5);
+/// Time of one read from a healthy disk.
+const READ_TIME: Duration = Duration::from_micros(100);
 /// Disk space, in bytes, that client writes must leave free. The clients of a run write about this
 /// much in ten seconds.
 pub const RESERVE_BYTES: u64 = 128 * 1024;
@@ -82,6 +84,8 @@ pub struct Storage {
     /// Storage engine; it must start no threads.
     pub engine: EngineKind,
     pub store: store::StoreConfig,
+    /// Time of one read of the engine's file.
+    pub read_time: Duration,
     /// Whether each process scales the segment and checkpoint sizes down at random, as if an
     /// operator had changed the config before the restart.
     pub vary_sizes: bool,
@@ -117,6 +121,7 @@ impl Default for Storage {
                 reserve_bytes: RESERVE_BYTES,
                 ..store::StoreConfig::default()
             },
+            read_time: READ_TIME,
             vary_sizes: false,
         }
     }
@@ -280,6 +285,9 @@ impl Cluster {
         let seed = self.config.seed;
         let rng = StdRng::seed_from_u64(mix(seed, Purpose::Disk, number));
         let disk = SimDisk::new(name.replace('-', " "), rng, SYNC_MIN..=SYNC_MAX);
+        if !self.config.holds_messages {
+            disk.set_read_time(self.config.storage.read_time);
+        }
         if self.config.tail_latency && !self.config.holds_messages {
             disk.set_tails(TAILS);
         }
@@ -532,7 +540,7 @@ impl Cluster {
         if self.nodes.get(&node)?.paused {
             return None;
         }
-        self.handle(node)?.status_with_digest().await
+        self.handle(node)?.status_with_digest(None).await
     }
 
     /// The white-box checks of the run.

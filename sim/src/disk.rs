@@ -158,6 +158,10 @@ struct State {
     sync_latency: RangeInclusive<Duration>,
     /// Rare long syncs and jobs, if there are any.
     tails: Option<Tails>,
+    /// Time of one read of an engine's file.
+    read_time: Duration,
+    /// Time of the reads that their thread has not waited for yet.
+    unpaid_read_time: Duration,
     /// Whether every sync waits.
     holds_syncs: bool,
     /// Whether a power loss undoes everything that was not synced, without random exceptions.
@@ -202,6 +206,8 @@ impl SimDisk {
             in_use: Arc::default(),
             sync_latency,
             tails: None,
+            read_time: Duration::ZERO,
+            unpaid_read_time: Duration::ZERO,
             holds_syncs: false,
             is_strict: false,
             keeps_order: false,
@@ -217,6 +223,12 @@ impl SimDisk {
             published: watch::Sender::default(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Lets each read of an engine's file block its thread for this long. The log is read from the
+    /// page cache.
+    pub fn set_read_time(&self, time: Duration) {
+        self.state().read_time = time;
     }
 
     /// File system for the current incarnation of the node. It fails after the next

@@ -72,6 +72,8 @@ pub struct Settings {
     pub vary_addresses: bool,
     /// Size of the parts of snapshots and moves, if set.
     pub part_bytes: Option<u64>,
+    /// Time of one read of an engine's file, if set. The engine then has hardly any cache.
+    pub read_time: Option<Duration>,
     /// Free space of a disk at the start of the fault `low-space`, if set.
     pub free_bytes: Option<u64>,
     /// The keys, values and pages of the clients.
@@ -95,8 +97,7 @@ impl Settings {
             |name| scenario.topology().parameter(name).and_then(toml::Value::as_bool) == Some(true);
         let size = |name| Some(value(name)?.parse::<ByteSize>().ok()?.0);
         let count = |name| value(name)?.parse::<u16>().ok();
-        let timeout =
-            value("session_timeout").and_then(|timeout| timeout.parse::<HumanDuration>().ok());
+        let time = |name| Some(value(name)?.parse::<HumanDuration>().ok()?.0);
 
         Self {
             config: config(scenario).expect("it was checked"),
@@ -104,12 +105,13 @@ impl Settings {
             segment_bytes: size("segment_bytes"),
             checkpoint_bytes: size("checkpoint_bytes"),
             log_retain_bytes: size("log_retain_bytes"),
-            session_timeout: timeout.expect("it was checked").0,
+            session_timeout: time("session_timeout").expect("it was checked"),
             lease_reads: is_on("lease_reads"),
             grpc_links: is_on("grpc_links"),
             vary_sizes: is_on("vary_sizes"),
             vary_addresses: is_on("vary_addresses"),
             part_bytes: size("part_bytes"),
+            read_time: time("read_time"),
             free_bytes: size("free_bytes"),
             shape: DataShape {
                 value_bytes: scenario.workload.value_bytes as usize,

@@ -109,7 +109,7 @@ async fn digests(node: String) {
             let Some(mut call) = connection.call("/kv.Kv/Info", Some(TOKEN)).await else {
                 return;
             };
-            call.finish(&proto::InfoRequest { digest: true }.encode_to_vec());
+            call.finish(&proto::InfoRequest { digest: true, digest_at: None }.encode_to_vec());
             call.reply().await;
         }
     };

@@ -14,6 +14,7 @@ use std::time::Duration;
 use kv::admission::{REQUEST_BYTES_MAX, REQUESTS_MAX, RequestLimiter};
 use kv::credentials::Credentials;
 use kv::units::{ByteSize, HumanDuration};
+use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
 use crate::security::Security;
@@ -60,6 +61,46 @@ impl Default for Limits {
             request_bytes: ByteSize(REQUEST_BYTES_MAX),
         }
     }
+}
+
+/// Connections leave half of the descriptors of the process to its storage and its own connections,
+/// and at most this many.
+const DESCRIPTORS_RESERVED: u64 = 1024;
+
+/// The ports of a node: gRPC and HTTP.
+const PORTS: u64 = 2;
+
+impl Limits {
+    /// The limits of handshakes and of unauthenticated, client and peer connections, in that order.
+    /// They are lower than configured if the process may not open enough files.
+    #[must_use]
+    pub fn connections_within(&self, descriptors: u64) -> [usize; 4] {
+        let for_all_ports = descriptors - DESCRIPTORS_RESERVED.min(descriptors / 2);
+        let room = usize::try_from(for_all_ports / PORTS).unwrap_or(usize::MAX);
+
+        let wanted = self.configured_connections();
+        if wanted.iter().fold(0_usize, |sum, count| sum.saturating_add(*count)) <= room {
+            return wanted;
+        }
+
+        let unauthenticated = self.unauthenticated_connections.min(room / 8);
+        let clients = self.connections.min(room / 2);
+        let peers = self.peer_connections.min(room / 4);
+        let handshakes = self.handshakes.min(room - unauthenticated - clients - peers);
+        [handshakes, unauthenticated, clients, peers]
+    }
+
+    /// The same limits as they are configured.
+    #[must_use]
+    pub fn configured_connections(&self) -> [usize; 4] {
+        [self.handshakes, self.unauthenticated_connections, self.connections, self.peer_connections]
+    }
+}
+
+/// The number of files that this process may open now.
+#[must_use]
+pub fn descriptors() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
 /// Admission control of a node. Clones share the same state.

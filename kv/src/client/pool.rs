@@ -130,7 +130,8 @@ impl ConnectionPool {
 
     /// Requests the cluster map and the status from an address.
     pub(super) async fn info(&self, address: &str, timeout: Duration) -> Result<Info, ClientError> {
-        self.request_info(address, timeout, proto::InfoRequest { digest: false }).await
+        self.request_info(address, timeout, proto::InfoRequest { digest: false, digest_at: None })
+            .await
     }
 
     /// Like [`Self::info`], with a request that may also ask for a digest of the node's data.

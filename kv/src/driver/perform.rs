@@ -129,7 +129,9 @@ impl Driver {
                 return Ok(());
             }
 
-            let entries = self.log.read(first, upto, BATCH_BYTES_MAX)?;
+            // A batch ends where a view is wanted.
+            let last = self.wanted_view.as_ref().map_or(upto, |(at, _)| upto.min(first.max(*at)));
+            let entries = self.log.read(first, last, BATCH_BYTES_MAX)?;
             assert!(!entries.is_empty(), "the log has every committed entry");
 
             let mut chain = applied.chain;
@@ -139,6 +141,7 @@ impl Driver {
                 self.record(Event::Committed { version: entry.version, chain });
             }
             self.store.apply(&Batch { entries, chain })?;
+            self.send_wanted_view()?;
         }
     }
 }

@@ -97,7 +97,10 @@ impl Driver {
                 DriverRequest::Leave(left) => self.leaving = Some(left),
                 // The caller may have stopped waiting.
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
-                DriverRequest::View(reply) => drop(reply.send((self.status(), self.store.view()?))),
+                DriverRequest::View(at, reply) => {
+                    self.wanted_view = Some((at, reply));
+                    self.send_wanted_view()?;
+                }
                 DriverRequest::Request(request, timeout, reply) => {
                     if let Some(id) = self.register(request, timeout, reply) {
                         self.start_request(id)?;
@@ -386,6 +389,15 @@ impl Driver {
             ..Reply::written(version, shard, since, node)
         });
         waiting.reply.send(outcome);
+    }
+
+    /// Answers the request for a view, if the store has reached its offset.
+    pub(super) fn send_wanted_view(&mut self) -> Result<(), NodeError> {
+        let applied = self.store.applied().version.offset;
+        if let Some((_, reply)) = self.wanted_view.take_if(|(at, _)| *at <= applied) {
+            let _ = reply.send((self.status(), self.store.view()?)); // The caller may have left.
+        }
+        Ok(())
     }
 
     fn gauges(&self) -> NodeStats {

@@ -13,6 +13,7 @@ use rocksdb::{
     BlockBasedOptions, Cache, DB, DBCompressionType, DataBlockIndexType, FlushOptions, ReadOptions,
     WriteBatch, WriteOptions,
 };
+use rustix::process::{Resource, getrlimit};
 
 use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::DiskSpace;
@@ -26,8 +27,9 @@ const MEMTABLES_MAX: i32 = 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// Number of threads: one flushes while the other compacts.
 const BACKGROUND_JOBS: i32 = 2;
-/// Maximum number of open files; it bounds the memory for their indexes.
-const OPEN_FILES_MAX: i32 = 512;
+/// Maximum number of open files; it bounds the memory for their indexes. They also take at most a
+/// quarter of the descriptors of the process.
+const OPEN_FILES_MAX: u64 = 512;
 /// A compaction allocates each of its files in full before it writes it. So a file takes about this
 /// fraction (1/256) of a small disk, within the following limits in bytes.
 const FILES_PER_DISK: u64 = 256;
@@ -62,7 +64,8 @@ pub(super) fn open(
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_max_background_jobs(BACKGROUND_JOBS);
-    options.set_max_open_files(OPEN_FILES_MAX);
+    let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    options.set_max_open_files(OPEN_FILES_MAX.min(descriptors / 4) as i32);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_keep_log_file_num(2);
 

@@ -284,8 +284,15 @@ impl File for OsFile {
     async fn sync(&self) -> io::Result<()> {
         let handle = Arc::clone(&self.handle);
         // `sync_data` also syncs the length, and omits only the timestamps.
-        let result = blocking(move || handle.sync_data()).await;
-        self.with_path(result)
+        let synced = blocking(move || handle.sync_data().and_then(|()| handle.metadata())).await;
+
+        // The kernel syncs a deleted file without complaint, but no restart would find it.
+        if self.with_path(synced)?.nlink() == 0 {
+            let why = "it was deleted while the node was running; start the node again, and its \
+                       shard repairs it";
+            return self.with_path(Err(io::Error::new(io::ErrorKind::NotFound, why)));
+        }
+        Ok(())
     }
 
     fn sync_now(&self) -> io::Result<()> {

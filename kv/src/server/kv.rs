@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use kv_core::placement::Accepted;
-use kv_core::{Outcome, Slot};
+use kv_core::{Offset, Outcome, Slot};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -209,7 +209,7 @@ impl Kv for KvService {
         if self.handle.cluster_id().is_some() {
             check_cluster(&self.handle, &request)?;
         }
-        let digest = request.get_ref().digest;
+        let proto::InfoRequest { digest, digest_at } = *request.get_ref();
         if digest && !is_operator(&request) {
             return Err(Status::permission_denied(
                 "only operators may request a digest, which reads all data: use an operator's \
@@ -219,7 +219,8 @@ impl Kv for KvService {
 
         let status = async {
             if digest {
-                tokio::time::timeout(DEADLINE_MAX, self.handle.status_with_digest()).await
+                let status = self.handle.status_with_digest(digest_at.map(Offset));
+                tokio::time::timeout(DEADLINE_MAX, status).await
             } else {
                 tokio::time::timeout(STATUS_DEADLINE, self.handle.status()).await
             }

@@ -73,7 +73,7 @@ impl MockNode {
                     DriverRequest::Snapshot(_)
                     | DriverRequest::StepDown
                     | DriverRequest::Leave(_)
-                    | DriverRequest::View(_) => {}
+                    | DriverRequest::View(..) => {}
                     DriverRequest::Status(reply) => {
                         statuses.fetch_add(1, Ordering::SeqCst);
                         drop(reply.send(status(node)));

@@ -135,6 +135,10 @@ impl FileSystem for Mount {
         tokio::time::sleep(time.unwrap_or_default()).await;
     }
 
+    fn take_read_time(&self) -> Duration {
+        self.state().map_or(Duration::ZERO, |mut state| std::mem::take(&mut state.unpaid_read_time))
+    }
+
     /// Takes no virtual time, like [`File::sync_now`].
     fn sync_names_now(&self) -> io::Result<()> {
         let changes = self.state()?.names.changes();
@@ -219,7 +223,10 @@ impl File for Handle {
     }
 
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let state = self.mount.state()?;
+        let state = &mut *self.mount.state()?;
+        if self.name.starts_with("engine-") {
+            state.unpaid_read_time += state.read_time;
+        }
         Ok(state.inodes[self.inode].read(index(position)?, buffer))
     }
 

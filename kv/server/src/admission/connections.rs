@@ -44,6 +44,7 @@ pub(crate) enum ConnectionClass {
 /// The connections of a port.
 #[derive(Debug)]
 pub(crate) struct Connections {
+    limits: Limits,
     counters: Arc<Counters>,
     /// Indexed by [`ConnectionClass`].
     classes: Mutex<[Class; 4]>,
@@ -79,13 +80,23 @@ pub(crate) struct ConnectionPermit {
 
 impl Connections {
     pub(crate) fn new(limits: &Limits, counters: Arc<Counters>) -> Arc<Self> {
-        let limits = [
-            limits.handshakes,
-            limits.unauthenticated_connections,
-            limits.connections,
-            limits.peer_connections,
-        ];
-        Arc::new(Self { counters, classes: Mutex::new(limits.map(Class::new)) })
+        let classes = Mutex::new(limits.configured_connections().map(Class::new));
+        Arc::new(Self { limits: limits.clone(), counters, classes })
+    }
+
+    /// Lowers the limits, or raises them again, so that they fit a number of descriptors. Closes
+    /// the connections that are too many.
+    pub(crate) fn fit(&self, descriptors: u64) {
+        let limits = self.limits.connections_within(descriptors);
+        for (class, max) in self.classes.lock().iter_mut().zip(limits) {
+            class.max = max.max(1);
+            while class.connections.len() > class.max
+                && let Some((&newest, _)) = class.connections.last_key_value()
+            {
+                class.remove(newest).inspect(|evicted| evicted.stop.set());
+                self.counters.add(AdmissionResult::Evicted);
+            }
+        }
     }
 
     /// Admits a new connection. `number` increases with each connection.

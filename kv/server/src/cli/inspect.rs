@@ -17,8 +17,10 @@ use serde_json::{Value, json};
 use super::arguments::{self, CredentialFlags, Target};
 use super::{Exit, output, print};
 
+mod compare;
 mod watch;
 
+use compare::Comparison;
 use watch::Watch;
 
 /// Show which slot, shard and node a key belongs to.
@@ -94,8 +96,8 @@ The cluster map comes from the first reachable node. Every node in the map then 
 pub(super) struct Info {
     #[command(flatten)]
     target: Target,
-    /// Also request a digest of each node's data; reads all data, and needs operator credentials if
-    /// authentication is enabled.
+    /// Compare the data of each shard's members, and fail unless it is the same; reads all data,
+    /// and needs operator credentials if authentication is enabled.
     #[arg(long)]
     digest: bool,
     #[command(flatten)]
@@ -116,10 +118,26 @@ impl Info {
             }
         };
 
-        let detail = if self.digest { Detail::WithDigest } else { Detail::StatusOnly };
-        let nodes = fetch_statuses(&map, self.target.timeout, detail, &access).await;
-        print(&describe(&map, &nodes, self.target.json));
-        Ok(Exit::Done)
+        let mut nodes = fetch_statuses(&map, self.target.timeout, &access).await;
+        if !self.digest {
+            print(&describe(&map, &nodes, self.target.json));
+            return Ok(Exit::Done);
+        }
+
+        let comparisons = compare::all(&map, &nodes, &access).await?;
+        for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+            status.digest = comparisons.iter().find_map(|it| it.digests.get(&status.node)).copied();
+        }
+
+        if self.target.json {
+            let mut all = as_json(&map, &nodes);
+            all["comparisons"] = comparisons.iter().map(Comparison::as_json).collect();
+            print(&all.to_string());
+        } else {
+            print(&format!("{}\n", describe(&map, &nodes, false)));
+            comparisons.iter().for_each(|comparison| print(&comparison.to_string()));
+        }
+        Ok(if comparisons.iter().all(Comparison::is_equal) { Exit::Done } else { Exit::Failed })
     }
 }
 
@@ -131,23 +149,14 @@ pub(super) struct NodeReport {
     status: Option<Status>,
 }
 
-/// What a node is asked to report.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Detail {
-    StatusOnly,
-    /// Also a digest of its data, for which it reads all of it.
-    WithDigest,
-}
-
 /// Requests the status of all nodes of the map, concurrently.
 pub(super) async fn fetch_statuses(
     map: &ClusterMap,
     timeout: Duration,
-    detail: Detail,
     access: &Credentials,
 ) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
-    let digest = detail == Detail::WithDigest;
+    let digest = false;
 
     let requests = map.nodes.iter().map(async |(id, address)| {
         // Another node, even of another cluster, may have taken the address.
@@ -166,22 +175,34 @@ pub(super) async fn fetch_statuses(
     futures::future::join_all(requests).await
 }
 
+/// The lags of the replicas, and the slots that are not served.
+fn lags_and_outages(
+    map: &ClusterMap,
+    nodes: &[NodeReport],
+) -> (BTreeMap<NodeId, u64>, Vec<String>) {
+    let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
+    (lags(map, nodes), map.outages_by(status))
+}
+
+fn as_json(map: &ClusterMap, nodes: &[NodeReport]) -> Value {
+    let (lags, outages) = lags_and_outages(map, nodes);
+    let nodes = nodes.iter().map(|node| node_json(map, &lags, node, health(map, node, &outages)));
+    json!({
+        "cluster": map.id.map(cluster_name),
+        "nodes": Vec::from_iter(nodes),
+        "shards": map.shards_as_json(),
+        "outages": outages,
+    })
+}
+
 /// Describes the map and its nodes.
 pub(super) fn describe(map: &ClusterMap, nodes: &[NodeReport], json: bool) -> String {
-    let status = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.status.as_ref();
-    let lags = lags(map, nodes);
-    let outages = map.outages_by(status);
-    let health = |node: &NodeReport| health(map, node, &outages);
-
     if json {
-        let nodes: Vec<Value> =
-            nodes.iter().map(|node| node_json(map, &lags, node, health(node))).collect();
-        let cluster = map.id.map(cluster_name);
-        let shards = map.shards_as_json();
-        return json!({ "cluster": cluster, "nodes": nodes, "shards": shards, "outages": outages })
-            .to_string();
+        return as_json(map, nodes).to_string();
     }
 
+    let (lags, outages) = lags_and_outages(map, nodes);
+    let health = |node: &NodeReport| health(map, node, &outages);
     let rows: Vec<_> = nodes.iter().map(|node| node_row(map, &lags, node, health(node))).collect();
     let headings =
         ["NODE", "ADDRESS", "SHARD", "ROLE", "HEALTH", "PROMISED", "LOG END", "COMMITTED", "LAG"];

@@ -20,7 +20,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Editor, Helper};
 
 use super::arguments::{self, Level, Target};
-use super::inspect::{Detail, describe, fetch_statuses, print_kill_outcome, slot_line};
+use super::inspect::{describe, fetch_statuses, print_kill_outcome, slot_line};
 use super::output::ValueForm;
 use super::{Exit, output, print, print_error, scan};
 
@@ -195,13 +195,7 @@ impl Session {
     async fn info(&mut self) {
         match self.client.refresh().await {
             Ok(()) => {
-                let nodes = fetch_statuses(
-                    self.client.cluster(),
-                    self.timeout,
-                    Detail::StatusOnly,
-                    &self.access,
-                )
-                .await;
+                let nodes = fetch_statuses(self.client.cluster(), self.timeout, &self.access).await;
                 print(&describe(self.client.cluster(), &nodes, self.json));
             }
             Err(fail) => output::failed(&fail, self.json),

@@ -270,7 +270,7 @@ impl Process {
     /// Loads the credentials, and opens the coordination service and the files for recording.
     fn new(config: ConfigFile, checked: CheckedConfig, hangups: Signal) -> anyhow::Result<Self> {
         let CheckedConfig { data, node, zookeeper, .. } = checked;
-        process::prepare();
+        process::prepare(&config.limits);
 
         let needs_private_records = config.needs_private_records();
         let files = SecurityFiles { tls: config.tls, auth: config.auth };
@@ -331,6 +331,7 @@ impl Process {
         tokio::spawn(log::follow_driver(node.handle().clone()));
         let http = self.start_http(&node).await?;
         self.print_addresses(http.as_ref());
+        process::bound_shutdown().context("cannot start a thread")?;
 
         // This task ends with the node's agent. It does not report the end of the node.
         if let Some(servers) = self.zookeeper.clone() {

@@ -16,9 +16,9 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::connection::{Connection, ConnectionInfo};
 use super::handshake::{Handshake, Protocol};
-use crate::admission::Admission;
 use crate::admission::connections::{ConnectionClass, ConnectionPermit, Connections};
 use crate::admission::log_limit::LogLimit;
+use crate::admission::{Admission, descriptors};
 
 /// Connections that wait for the server to take them.
 const READY_MAX: usize = 16;
@@ -100,8 +100,12 @@ impl Acceptor {
                 accepted = socket.accept() => match accepted {
                     Ok((tcp, address)) => {
                         let number = numbers.next().unwrap_or_default();
+                        connections.fit(descriptors()); // An operator can change that at any time.
                         let permit = connections.accept(number, address.ip());
                         handshakes.spawn(self.clone().run(tcp, address, permit));
+
+                        // An evicted connection keeps its descriptor until its task has run.
+                        tokio::task::yield_now().await;
                     }
                     Err(_) => tokio::time::sleep(PAUSE).await,
                 },

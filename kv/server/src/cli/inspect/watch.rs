@@ -7,7 +7,7 @@ use clap::Args;
 use kv::client::Client;
 use kv::credentials::Credentials;
 
-use super::{Detail, describe, fetch_statuses};
+use super::{describe, fetch_statuses};
 use crate::cli::arguments::{self, Target};
 use crate::cli::{Exit, shutdown_requested, write_stdout};
 
@@ -44,7 +44,7 @@ impl Watch {
                 let refreshed = client.refresh().await;
                 let map = client.cluster().clone();
                 let timeout = target.timeout.min(self.interval.max(MIN_TIMEOUT));
-                (refreshed, fetch_statuses(&map, timeout, Detail::StatusOnly, access).await)
+                (refreshed, fetch_statuses(&map, timeout, access).await)
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;

@@ -182,7 +182,7 @@ impl Shard {
     }
 
     pub(crate) async fn status(&self, index: usize) -> Option<Status> {
-        self.nodes[index].as_ref()?.handle().status_with_digest().await
+        self.nodes[index].as_ref()?.handle().status_with_digest(None).await
     }
 
     /// Waits until the first three nodes have the same data, and none is repairing.
