@@ -5,6 +5,7 @@
 #   base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
 #   zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
 #   kv          the Dockerfile's stage `prebuilt`
+#   rust        base with this machine's Rust (the Dockerfile's BUILD_IMAGE); only on request
 #
 # Their names begin with localhost/splitbrain/. The script also writes a .env file that points
 # Compose to them. Existing images are reused, except for kv, which is quick to rebuild. Requires
@@ -13,7 +14,7 @@ set -euo pipefail
 
 readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
 readonly PREFIX=localhost/splitbrain
-readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper KV=$PREFIX/kv
+readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper KV=$PREFIX/kv RUST=$PREFIX/rust
 readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features jemalloc,rocksdb'
 
 usage() {
@@ -21,7 +22,8 @@ usage() {
 Usage: docker/offline-images.sh [OPTION...]
 
   --binary PATH   use this kv binary, which may be a debug build [default: target/release/kv]
-  --only IMAGE    build only this image: base, zookeeper or kv; may be repeated
+  --only IMAGE    build only this image: base, zookeeper, kv or rust; may be repeated
+                  [default: all but rust]
   --force         rebuild images that already exist
   --mirror URL    use this Debian mirror [default: the one in this machine's apt sources]
   --help          print this help
@@ -63,11 +65,13 @@ while (($# > 0)); do
     shift
 done
 for name in "${only[@]}"; do
-    [[ $name =~ ^(base|zookeeper|kv)$ ]] || fail "--only takes base, zookeeper or kv, and not \`$name\`"
+    [[ $name =~ ^(base|zookeeper|kv|rust)$ ]] ||
+        fail "--only takes base, zookeeper, kv or rust, and not \`$name\`"
 done
+((${#only[@]} > 0)) || only=(base zookeeper kv)
 
 is_asked_for() {
-    ((${#only[@]} == 0)) || [[ " ${only[*]} " == *" $1 "* ]]
+    [[ " ${only[*]} " == *" $1 "* ]]
 }
 
 is_there() {
@@ -107,6 +111,15 @@ bootstrap() {
         tail -n 5 "$work/log" "$root/debootstrap/debootstrap.log" >&2 || true
         fail "debootstrap could not make a system from $mirror; is it the mirror of Debian? (--mirror)"
     fi
+}
+
+# $1: a new directory, which gets the files of the base image.
+export_base() {
+    local container
+    install -d "$1"
+    container=$(docker create "$BASE" true)
+    docker export "$container" | tar --extract --directory "$1" --numeric-owner
+    docker rm "$container" >/dev/null
 }
 
 # $1: the root directory of a system. Further arguments: packages to install.
@@ -164,12 +177,9 @@ make_base() {
 }
 
 make_zookeeper() {
-    local root=$work/zookeeper container
+    local root=$work/zookeeper
     say "$ZOOKEEPER: adding Java and ZooKeeper to $BASE"
-    install -d "$root"
-    container=$(docker create "$BASE" true)
-    docker export "$container" | tar --extract --directory "$root" --numeric-owner
-    docker rm "$container" >/dev/null
+    export_base "$root"
     # Debian's `zookeeper` package contains only scripts, and would pull in a desktop JRE.
     add_packages "$root" openjdk-17-jre-headless libzookeeper-java
     # Same user, directories and entrypoint as the official image.
@@ -179,6 +189,18 @@ make_zookeeper() {
     install -m 755 docker/zookeeper-entrypoint.sh "$root/docker-entrypoint.sh"
     import "$root" "$ZOOKEEPER" 'USER 1000' 'WORKDIR /data' 'EXPOSE 2181 2888 3888' 'ENTRYPOINT ["/docker-entrypoint.sh"]'
     say "$ZOOKEEPER is ready"
+}
+
+make_rust() {
+    local root=$work/rust
+    say "$RUST: adding $(rustc --version) and a C compiler to $BASE"
+    export_base "$root"
+    add_packages "$root" ca-certificates gcc libc6-dev make
+    cp -a "$(rustc --print sysroot)"/{bin,lib} "$root/usr/local/"
+    # A mirror of crates.io may have a certificate that only this machine trusts.
+    cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
+    import "$root" "$RUST"
+    say "$RUST is ready"
 }
 
 make_kv() {
@@ -220,7 +242,10 @@ problem=$(docker version --format '{{.Server.Version}}' 2>&1 >/dev/null) ||
 if is_asked_for kv && [[ ! -f $binary ]]; then
     fail "$binary is not built; build it with: $BUILD"
 fi
-if is_to_make base "$BASE" || is_to_make zookeeper "$ZOOKEEPER"; then
+if is_to_make rust "$RUST"; then
+    command -v rustc >/dev/null || fail "there is no rustc; add its directory to PATH"
+fi
+if is_to_make base "$BASE" || is_to_make zookeeper "$ZOOKEEPER" || is_to_make rust "$RUST"; then
     command -v debootstrap >/dev/null || fail "there is no debootstrap; install it: apt-get install debootstrap"
     ((EUID == 0)) || fail "debootstrap and chroot need root: sudo $0 $arguments"
     mirror=${mirror:-$(find_mirror)}
@@ -233,6 +258,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if is_to_make base "$BASE"; then make_base; fi
 if is_to_make zookeeper "$ZOOKEEPER"; then make_zookeeper; fi
+if is_to_make rust "$RUST"; then make_rust; fi
 if is_asked_for kv; then make_kv; fi
 write_env
 say "updated .env; next: docker compose up -d --wait"

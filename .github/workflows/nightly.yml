@@ -23,6 +23,7 @@ jobs:
           - lint
           - installed
           - packages
+          - dockerfile
           - crates
           - testbed
           - applications
@@ -66,10 +67,6 @@ jobs:
         if: matrix.part == 'gallery' || matrix.part == 'places'
       - run: apt-get install -y $(testbed/tracer/suites/compare.py --packages)
         if: matrix.part == 'suites'
-      - name: Install micromamba, for the servers from conda-forge
-        uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
       - run: rustup component add llvm-tools
         if: matrix.part == 'coverage'
       - run: pip install maturin uv

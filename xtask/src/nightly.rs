@@ -67,6 +67,11 @@ const PARTS: &[Part] = &[
         about: "The crates, and the archive and the wheel in an empty container",
         work: Work::Function(packages),
     },
+    Part {
+        name: "dockerfile",
+        about: "The image of the store, built from source",
+        work: Work::Function(dockerfile),
+    },
     Part::tests("crates", "The checker, the tracer and the store", &[""]),
     Part::tests("testbed", "Tests of `splitbrain` that no other part has", &["splitbrain::"]),
     Part::tests(
@@ -202,6 +207,13 @@ fn packages() -> anyhow::Result<()> {
     step("the archive and the wheel", try_packages)?;
 
     step("the crates", cargo(&["package", "--locked", "--allow-dirty", "-p", "splitbrain*"]))
+}
+
+/// Runs the Dockerfile's stage `build-kv`. The images of CI have the binary of the tests instead.
+fn dockerfile() -> anyhow::Result<()> {
+    let mut try_image = Command::new("bash");
+    try_image.arg(".ci/try-image").current_dir(root());
+    step("the image", try_image)
 }
 
 #[cfg(test)]
