@@ -105,20 +105,18 @@ pub fn first_assignment(
 ) -> Result<Vec<Assignment>, NotEnough> {
     assert!(replication_factor > 0, "a shard has at least its writer");
     let ranges = SlotRange::partition(shards).expect("there are 1 to 1024 shards");
+
     let have = nodes.len();
     let need = nodes_needed(shards, replication_factor);
     if have < need {
         return Err(NotEnough { have, need });
     }
 
-    let replica_sets = domains.member_sets(nodes, shards.into(), replication_factor);
-    Ok((0..)
-        .zip(replica_sets.into_iter().zip(ranges))
-        .map(|(number, (members, range))| Assignment {
-            shard: ShardId(number),
-            writer: *members.first().expect("a shard has members"),
-            voters: members,
-            slots: vec![range],
-        })
-        .collect())
+    let member_sets = domains.member_sets(nodes, shards.into(), replication_factor);
+    let mut assignments = Vec::new();
+    for (number, (voters, range)) in (0..).zip(member_sets.into_iter().zip(ranges)) {
+        let writer = *voters.first().expect("a shard has members");
+        assignments.push(Assignment { shard: ShardId(number), writer, voters, slots: vec![range] });
+    }
+    Ok(assignments)
 }

@@ -62,9 +62,9 @@ impl Cluster {
     #[must_use]
     pub fn is_consistent(&self) -> bool {
         self.migrations().into_values().all(|migration| {
-            let is_named = |record: &ShardRecord| record.migrations.contains(migration);
+            let has_migration = |record: &ShardRecord| record.migrations.contains(migration);
             let shards = [migration.source, migration.target];
-            shards.iter().all(|shard| self.shards.get(shard).is_some_and(is_named))
+            shards.iter().all(|shard| self.shards.get(shard).is_some_and(has_migration))
         })
     }
 
@@ -72,7 +72,12 @@ impl Cluster {
         self.nodes.get(&node).is_some_and(|node| node.session.is_some())
     }
 
-    /// The writer of a shard, if its session lives.
+    /// Those of `nodes` that are not running.
+    pub(super) fn down_among(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        nodes.iter().copied().filter(|node| !self.is_running(*node)).collect()
+    }
+
+    /// The writer of a shard, if it still runs under the session that the record names.
     pub(super) fn writer(&self, shard: ShardId) -> Option<NodeId> {
         let writer = self.shards.get(&shard)?.writer?;
         let session = self.nodes.get(&writer.node)?.session?;
@@ -87,14 +92,18 @@ impl Cluster {
 
     /// The running nodes that are members of no shard.
     pub(super) fn without_role(&self) -> impl Iterator<Item = (NodeId, &Node)> {
-        let running = self.nodes.iter().filter(|(_, node)| node.session.is_some());
-        running.map(|(id, node)| (*id, node)).filter(|(id, _)| self.shard_with(*id).is_none())
+        self.nodes
+            .iter()
+            .map(|(id, node)| (*id, node))
+            .filter(|(id, node)| node.session.is_some() && self.shard_with(*id).is_none())
     }
 
     /// The nodes that can get any role: they run, are not drained, and belong to no shard.
     pub(super) fn idle(&self) -> BTreeSet<NodeId> {
-        let blank = self.without_role().filter(|(_, node)| node.home.is_none());
-        blank.map(|(id, _)| id).filter(|id| !self.desired.drained.contains(id)).collect()
+        self.without_role()
+            .filter(|(id, node)| node.home.is_none() && !self.desired.drained.contains(id))
+            .map(|(id, _)| id)
+            .collect()
     }
 
     /// The slots that a shard owns now.
@@ -102,11 +111,13 @@ impl Cluster {
         self.shards.get(&shard).map(ShardRecord::ranges).unwrap_or_default()
     }
 
-    /// Whether the records show a change.
-    pub(super) fn shows(&self, change: &Change) -> bool {
+    /// Whether a change is in effect according to the shard records.
+    pub(super) fn is_in_effect(&self, change: &Change) -> bool {
         let record = self.shards.get(&change.shard());
         match change {
-            Change::Members(_, members) => record.is_some_and(|it| it.membership() == *members),
+            Change::Members(_, members) => {
+                record.is_some_and(|record| record.membership() == *members)
+            }
             Change::AddShard(..) => record.is_some(),
             Change::MoveSlots(to, slots) => SlotRange::without(slots, &self.slots(*to)).is_empty(),
             Change::RemoveShard(_) => record.is_none(),
@@ -119,16 +130,18 @@ impl Cluster {
     }
 }
 
-/// What the failure domains mean for the shards.
+/// Choices and warnings that depend on failure domains.
 impl Cluster {
     /// The idle node that shares its domain with the fewest members that stay in the shard.
     pub(super) fn replacement_for(&self, leaving: NodeId) -> Option<NodeId> {
-        let mut staying = self.shards[&self.shard_with(leaving)?].voters.clone();
+        let shard = self.shard_with(leaving)?;
+        let mut staying = self.shards[&shard].voters.clone();
         staying.remove(&leaving);
 
         let groups = self.domains.group(&staying);
-        let neighbours = |node: &NodeId| groups.get(&self.domains.of(*node)).map(BTreeSet::len);
-        self.idle().into_iter().min_by_key(neighbours)
+        let members_in_domain =
+            |node: &NodeId| groups.get(&self.domains.of(*node)).map(BTreeSet::len);
+        self.idle().into_iter().min_by_key(members_in_domain)
     }
 
     /// A warning for each shard that the failure of one domain would stop.
@@ -146,10 +159,12 @@ impl Cluster {
         let (Change::Members(shard, members) | Change::AddShard(shard, members)) = change else {
             return None;
         };
+
         let needed = members.write_quorum.max(members.least_election_quorum());
         self.domain_warning(*shard, &members.voters, needed)
     }
 
+    /// A warning if the failure of one domain would leave a shard with fewer than `needed` voters.
     fn domain_warning(
         &self,
         shard: ShardId,
@@ -160,19 +175,22 @@ impl Cluster {
         let (Domain::Named(domain), group) = largest? else { return None };
 
         // If one member is too many to lose, the quorum is the cause, and has its own warning.
-        let stops = group.len() > 1 && voters.len() - group.len() < needed;
-        (stops && self.has_nodes_outside(domain)).then(|| {
-            format!(
-                "shard {shard} stops if the failure domain {domain} fails, which has {} of its {} \
-                 members ({}); start a node in another domain, and run `kv admin replace`",
-                group.len(),
-                voters.len(),
-                names(&group)
-            )
-        })
+        let stops_shard = group.len() > 1 && voters.len() - group.len() < needed;
+        if !stops_shard || !self.has_nodes_outside(domain) {
+            return None;
+        }
+
+        Some(format!(
+            "shard {shard} stops if the failure domain {domain} fails, which has {} of its {} \
+             members ({}); start a node in another domain, and run `kv admin replace`",
+            group.len(),
+            voters.len(),
+            names(&group)
+        ))
     }
 
-    /// False for a cluster on one machine. Nodes that have left the cluster do not count.
+    /// Whether the cluster has a node in another domain. False for a cluster on one machine.
+    /// Nodes that have left the cluster do not count.
     fn has_nodes_outside(&self, domain: &str) -> bool {
         let mut outside = self.domains.0.iter().filter(|(_, other)| *other != domain);
         outside.any(|(node, _)| self.is_running(*node) || self.shard_with(*node).is_some())

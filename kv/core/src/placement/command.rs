@@ -76,8 +76,10 @@ impl fmt::Display for Command {
         let option = |name: &str, value: Option<u64>| {
             value.map(|value| format!(" --{name} {value}")).unwrap_or_default()
         };
-        let of = |shard: &Option<ShardId>| option("shard", shard.map(|shard| shard.0));
-        let with_q = |quorum: &Option<usize>| option("write-quorum", quorum.map(|q| q as u64));
+        let shard_option = |shard: &Option<ShardId>| option("shard", shard.map(|shard| shard.0));
+        let quorum_option =
+            |quorum: &Option<usize>| option("write-quorum", quorum.map(|quorum| quorum as u64));
+
         match self {
             Self::Rebalance => f.write_str("rebalance"),
             Self::AddShards => f.write_str("add-shards"),
@@ -89,21 +91,29 @@ impl fmt::Display for Command {
             Self::Drain(node) => write!(f, "drain {}", node.0),
             Self::Undrain(node) => write!(f, "undrain {}", node.0),
             Self::AddReplica { shard, node, quorum } => {
-                write!(f, "add-replica {}{}{}", node.0, of(shard), with_q(quorum))
+                write!(f, "add-replica {}{}{}", node.0, shard_option(shard), quorum_option(quorum))
             }
             Self::RemoveReplica { shard, node, quorum } => {
-                write!(f, "remove-replica {}{}{}", node.0, of(shard), with_q(quorum))
+                write!(
+                    f,
+                    "remove-replica {}{}{}",
+                    node.0,
+                    shard_option(shard),
+                    quorum_option(quorum)
+                )
             }
             Self::Replace { shard, node, with } => {
-                write!(f, "replace {} --with {}{}", node.0, with.0, of(shard))
+                write!(f, "replace {} --with {}{}", node.0, with.0, shard_option(shard))
             }
-            Self::SetQuorum { shard, quorum } => write!(f, "set-quorum {quorum}{}", of(shard)),
+            Self::SetQuorum { shard, quorum } => {
+                write!(f, "set-quorum {quorum}{}", shard_option(shard))
+            }
             Self::SetPlacement(mode) => write!(f, "set-placement {mode}"),
             Self::Withdraw(number) => write!(f, "withdraw {number}"),
             Self::Abort(migration) => write!(f, "abort {migration}"),
             Self::AcceptLoss { shard, lost, .. } => {
                 let lost: Vec<String> = lost.iter().map(|node| node.0.to_string()).collect();
-                write!(f, "accept-loss --lost {}{}", lost.join(","), of(shard))
+                write!(f, "accept-loss --lost {}{}", lost.join(","), shard_option(shard))
             }
         }
     }

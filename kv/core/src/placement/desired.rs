@@ -52,11 +52,11 @@ pub struct Desired {
 pub enum Setting {
     /// The number of shards.
     Shards(usize),
-    /// N.
+    /// N, the number of voters of a shard.
     ReplicationFactor(usize),
-    /// Q.
+    /// Q, the number of voters that must commit a write.
     WriteQuorum(usize),
-    /// E.
+    /// E, the number of voters that an election needs.
     ElectionQuorum(usize),
     /// Who changes the placement.
     Placement(PlacementMode),
@@ -131,16 +131,19 @@ impl Desired {
         is_known && !self.settings.contains(&stated)
     }
 
-    /// Ends a pending request.
+    /// Ends a pending request, and forgets the oldest ended one if there are too many.
     pub(super) fn end(&mut self, number: u64, state: RequestState) {
         for request in self.requests.iter_mut().filter(|request| request.number == number) {
             request.state = state;
             request.changes.clear();
         }
-        let ended = self.requests.len() - self.pending().count();
-        let is_old = |it: &Request| it.state != RequestState::Pending && it.number != number;
-        if let Some(oldest) = self.requests.iter().position(is_old)
-            && ended > ENDED_REQUESTS_MAX
+
+        // The request that has just ended stays, because its operator has yet to learn the outcome.
+        let ended_earlier =
+            |request: &Request| request.state != RequestState::Pending && request.number != number;
+        let ended_count = self.requests.len() - self.pending().count();
+        if ended_count > ENDED_REQUESTS_MAX
+            && let Some(oldest) = self.requests.iter().position(ended_earlier)
         {
             self.requests.remove(oldest);
         }
@@ -159,7 +162,7 @@ impl Change {
         }
     }
 
-    /// Whether two pending requests must not have these changes.
+    /// Whether two changes conflict, so that they must not be pending at the same time.
     pub(super) fn contradicts(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MoveSlots(_, slots), Self::MoveSlots(_, others)) => {
@@ -187,7 +190,7 @@ impl fmt::Display for Change {
 }
 
 impl Setting {
-    /// Its key in the config.
+    /// The key of the setting in the config.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -200,7 +203,7 @@ impl Setting {
     }
 }
 
-/// Its value.
+/// Formats the value of the setting.
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

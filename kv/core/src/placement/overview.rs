@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Cluster, PlacementMode, Request, RequestState, names, slot_list};
 use crate::migration::Migration;
-use crate::{NodeId, ShardId, SlotRange};
+use crate::{Membership, NodeId, ShardId, SlotRange};
 
 /// The shards, the nodes without a role, and the requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +43,7 @@ pub struct ShardOverview {
     pub shard: ShardId,
     /// The voters.
     pub voters: BTreeSet<NodeId>,
-    /// Q.
+    /// Q, the number of voters that must commit a write.
     pub write_quorum: usize,
     /// The writer, if there is one and it is running.
     pub writer: Option<NodeId>,
@@ -55,18 +55,27 @@ pub struct ShardOverview {
 /// one.
 #[must_use]
 pub fn quorum_warning(shard: ShardId, count: usize, write_quorum: usize) -> Option<String> {
-    let stops = match write_quorum {
-        _ if count == 1 => return None,
-        1 => "an election needs all of them, so the shard stops if its writer fails",
-        _ if write_quorum == count => "a write needs all of them, so the shard stops if one fails",
-        _ => return None,
+    if count == 1 {
+        return None;
+    }
+
+    let risk = if write_quorum == 1 {
+        "an election needs all of them, so the shard stops if its writer fails"
+    } else if write_quorum == count {
+        "a write needs all of them, so the shard stops if one fails"
+    } else {
+        return None;
     };
-    let remedy = match count {
-        2 => "a third replica and a write quorum of 2 avoid that".to_owned(),
-        _ => format!("`kv admin set-quorum {} --shard {}` avoids that", count / 2 + 1, shard.0),
+
+    let remedy = if count == 2 {
+        "a third replica and a write quorum of 2 avoid that".to_owned()
+    } else {
+        let majority = count / 2 + 1;
+        format!("`kv admin set-quorum {majority} --shard {}` avoids that", shard.0)
     };
+
     Some(format!(
-        "shard {shard} has {count} replicas and a write quorum of {write_quorum}: {stops}; {remedy}"
+        "shard {shard} has {count} replicas and a write quorum of {write_quorum}: {risk}; {remedy}"
     ))
 }
 
@@ -74,77 +83,95 @@ impl Cluster {
     /// Summarizes the cluster.
     #[must_use]
     pub fn overview(&self) -> Overview {
-        let shards = self.shards.values().map(|record| ShardOverview {
-            shard: record.shard,
-            voters: record.voters.clone(),
-            write_quorum: record.write_quorum,
-            writer: self.writer(record.shard),
-            slots: record.ranges(),
-        });
-        let shards: Vec<ShardOverview> = shards.collect();
-        let warning =
-            |it: &ShardOverview| quorum_warning(it.shard, it.voters.len(), it.write_quorum);
-        let members: Vec<NodeId> = self.shards.values().flat_map(|it| it.members()).collect();
-        let members = members.iter().copied();
-        let is_repairing = |id: &NodeId| self.nodes.get(id).is_some_and(|it| it.is_repairing);
-        let waits_for = |request: &Request| {
-            let open = request.changes.iter().find(|change| !self.shows(change));
-            let awaited = open.map(|change| self.awaited_by(change));
-            (request.number, awaited.unwrap_or_else(|| "a node to mark it as done".to_owned()))
-        };
+        let mut shards = Vec::new();
+        let mut members = BTreeSet::new();
+        let mut warnings = Vec::new();
+        for record in self.shards.values() {
+            shards.push(ShardOverview {
+                shard: record.shard,
+                voters: record.voters.clone(),
+                write_quorum: record.write_quorum,
+                writer: self.writer(record.shard),
+                slots: record.ranges(),
+            });
+            members.extend(record.members());
+            warnings.extend(quorum_warning(record.shard, record.voters.len(), record.write_quorum));
+        }
+        warnings.extend(self.domain_warnings());
+
+        let is_repairing = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.is_repairing);
+        let waits_for = |request: &Request| (request.number, self.awaited_by_request(request));
+
         Overview {
+            shards,
             migrations: self.migrations().into_values().cloned().collect(),
             idle: self.idle(),
             retired: self.without_role().filter_map(|(id, node)| Some((id, node.home?))).collect(),
             drained: self.desired.drained.clone(),
-            down: members.clone().filter(|node| !self.is_running(*node)).collect(),
-            repairing: members.filter(is_repairing).collect(),
+            down: self.down_among(&members),
+            repairing: members.into_iter().filter(is_repairing).collect(),
             placement: self.desired.mode,
             requests: self.desired.requests.clone(),
             waits_for: self.desired.pending().map(waits_for).collect(),
-            warnings: shards.iter().filter_map(warning).chain(self.domain_warnings()).collect(),
-            shards,
+            warnings,
         }
     }
 
-    /// What keeps a change from taking effect.
-    fn awaited_by(&self, change: &Change) -> String {
-        let shard = change.shard();
-        let mut involved = vec![shard];
-        if let Change::MoveSlots(_, slots) = change {
-            let owns_some = |it: &ShardId| !SlotRange::common(slots, &self.slots(*it)).is_empty();
-            involved.extend(self.shards.keys().copied().filter(owns_some));
-        }
-        let down = |nodes: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
-            nodes.iter().copied().filter(|node| !self.is_running(*node)).collect()
+    /// Describes what a pending request waits for.
+    fn awaited_by_request(&self, request: &Request) -> String {
+        let Some(change) = request.changes.iter().find(|change| !self.is_in_effect(change)) else {
+            return "a node to mark it as done".to_owned();
         };
-        for record in involved.iter().filter_map(|shard| self.shards.get(shard)) {
-            let (shard, down) = (record.shard, down(&record.voters));
-            match self.writer(shard) {
-                None if down.is_empty() => return format!("a writer of shard {shard}"),
-                None => return format!("a writer of shard {shard}; not running: {}", names(&down)),
-                Some(_) => {}
-            }
+
+        // The writers carry out the change, so a missing writer explains any other delay.
+        if let Some(writer) = self.awaited_writer(change) {
+            return writer;
         }
+
+        let shard = change.shard();
         match change {
-            Change::Members(_, members) => {
-                let voters = self.shards.get(&shard).map(|record| &record.voters);
-                let joining = &members.voters - voters.unwrap_or(&members.voters);
-                let missing = down(&members.voters);
-                let lacks_quorum = members.voters.len() - missing.len() < members.write_quorum;
-                if lacks_quorum || !missing.is_disjoint(&joining) {
-                    format!("nodes that are not running: {}", names(&missing))
-                } else if !joining.is_empty() {
-                    format!("{} to copy the data", names(&joining))
-                } else {
-                    format!("the replicas of shard {shard} to confirm that they have its log")
-                }
-            }
+            Change::Members(_, members) => self.awaited_members(shard, members),
             Change::MoveSlots(_, slots) => {
-                let left = SlotRange::count(&SlotRange::without(slots, &self.slots(shard)));
-                format!("{left} more slots to be copied to shard {shard}")
+                let remaining = SlotRange::count(&SlotRange::without(slots, &self.slots(shard)));
+                format!("{remaining} more slots to be copied to shard {shard}")
             }
             Change::AddShard(..) | Change::RemoveShard(_) => format!("the record of shard {shard}"),
+        }
+    }
+
+    /// Describes the first writer that a change needs and that is missing, if there is one.
+    fn awaited_writer(&self, change: &Change) -> Option<String> {
+        let mut involved = vec![change.shard()];
+        if let Change::MoveSlots(_, slots) = change {
+            let is_source =
+                |shard: &ShardId| !SlotRange::common(slots, &self.slots(*shard)).is_empty();
+            involved.extend(self.shards.keys().copied().filter(is_source));
+        }
+
+        let mut records = involved.iter().filter_map(|shard| self.shards.get(shard));
+        let record = records.find(|record| self.writer(record.shard).is_none())?;
+
+        let down = self.down_among(&record.voters);
+        Some(if down.is_empty() {
+            format!("a writer of shard {}", record.shard)
+        } else {
+            format!("a writer of shard {}; not running: {}", record.shard, names(&down))
+        })
+    }
+
+    /// Describes what the writer of a shard waits for before it can change to these members.
+    fn awaited_members(&self, shard: ShardId, members: &Membership) -> String {
+        let record = self.shards.get(&shard);
+        let joining = record.map(|record| &members.voters - &record.voters).unwrap_or_default();
+        let down = self.down_among(&members.voters);
+        let lacks_quorum = members.voters.len() - down.len() < members.write_quorum;
+
+        if lacks_quorum || !down.is_disjoint(&joining) {
+            format!("nodes that are not running: {}", names(&down))
+        } else if !joining.is_empty() {
+            format!("{} to copy the data", names(&joining))
+        } else {
+            format!("the replicas of shard {shard} to confirm that they have its log")
         }
     }
 }
@@ -153,18 +180,22 @@ impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for ShardOverview { shard, voters, write_quorum, writer, slots } in &self.shards {
             let writer = writer.map_or("no writer".to_owned(), |node| format!("writer {node}"));
-            let (voters, slots) = (names(voters), slot_list(slots));
+            let voters = names(voters);
+            let slots = slot_list(slots);
             writeln!(
                 f,
                 "shard {shard}: {voters}; write quorum {write_quorum}; {writer}; slots {slots}"
             )?;
         }
-        for request in self.requests.iter().filter(|it| it.state == RequestState::Pending) {
+
+        for request in self.requests.iter().filter(|request| request.state == RequestState::Pending)
+        {
             let Request { number, command, .. } = request;
-            let by = if request.is_automatic { " (automatic)" } else { "" };
+            let origin = if request.is_automatic { " (automatic)" } else { "" };
             let awaited = self.waits_for.get(number).map_or("", String::as_str);
-            writeln!(f, "request {number}: {command}{by}; waits for {awaited}")?;
+            writeln!(f, "request {number}: {command}{origin}; waits for {awaited}")?;
         }
+
         for Migration { id, source, target, slots, .. } in &self.migrations {
             let slots = slot_list(slots);
             writeln!(
@@ -172,6 +203,7 @@ impl fmt::Display for Overview {
                 "migration {id}: slots {slots} move from shard {source} to shard {target}"
             )?;
         }
+
         let lists =
             [("down", &self.down), ("repairing", &self.repairing), ("drained", &self.drained)];
         for (name, nodes) in lists.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
@@ -181,9 +213,13 @@ impl fmt::Display for Overview {
             writeln!(f, "retired: {node}, whose directory belongs to shard {shard}")?;
         }
         write!(f, "idle: {}", names(&self.idle))?;
+
         if let Some(mode) = self.placement {
             write!(f, "\nplacement: {mode}")?;
         }
-        self.warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
+        for warning in &self.warnings {
+            write!(f, "\nwarning: {warning}")?;
+        }
+        Ok(())
     }
 }

@@ -13,19 +13,20 @@ use crate::{Membership, OwnedSlots, SLOT_COUNT, SessionId, ShardRecord, Slot, Wr
 fn cluster(shards: u16, nodes: u64) -> Cluster {
     let node = |id| (NodeId(id), Node { session: Some(SessionId(id)), ..Node::default() });
     let mut cluster = Cluster { nodes: (1..=nodes).map(node).collect(), ..Cluster::default() };
-    for first in
-        first_assignment(&cluster.nodes.keys().copied().collect(), &Domains::default(), shards, 3)
-            .unwrap()
-    {
+
+    let all = cluster.nodes.keys().copied().collect();
+    for first in first_assignment(&all, &Domains::default(), shards, 3).unwrap() {
         for voter in &first.voters {
             cluster.nodes.get_mut(voter).unwrap().home = Some(first.shard);
         }
+
         let writer = WriterRecord { node: first.writer, session: SessionId(first.writer.0) };
         let members = Membership { voters: first.voters, write_quorum: 2 };
         let mut record = ShardRecord::new(first.shard, members, Some(writer));
         record.slots = OwnedSlots::first(&first.slots);
         cluster.shards.insert(first.shard, record);
     }
+
     cluster.reconcile();
     cluster
 }
@@ -39,14 +40,18 @@ fn step(cluster: &mut Cluster) {
             *record = record.after_end(&end).unwrap_or(record.clone());
         }
     }
+
     for record in cluster.shards.values_mut() {
         if let Some(members) = record.requested.take() {
-            (record.voters, record.write_quorum) = (members.voters, members.write_quorum);
+            record.voters = members.voters;
+            record.write_quorum = members.write_quorum;
         }
     }
+
     cluster.reconcile();
 }
 
+/// Takes enough steps for all requests to end.
 fn settle(cluster: &mut Cluster) {
     for _ in 0..100 {
         step(cluster);
@@ -54,6 +59,7 @@ fn settle(cluster: &mut Cluster) {
     assert_eq!(cluster.desired.pending().next(), None);
 }
 
+/// Submits a command and carries it out.
 fn run(cluster: &mut Cluster, command: Command) -> Accepted {
     let accepted = cluster.submit(&command, None).unwrap();
     settle(cluster);
@@ -64,14 +70,15 @@ fn refusal(cluster: &mut Cluster, command: Command) -> String {
     cluster.submit(&command, None).unwrap_err().0
 }
 
-fn moving(start: u16, end: u16, to: u64) -> Command {
+fn move_slots(start: u16, end: u16, to: u64) -> Command {
     Command::Move { slots: vec![SlotRange::new(start, end).unwrap()], to: ShardId(to) }
 }
 
-fn adding(node: u64) -> Command {
+fn add_replica(node: u64) -> Command {
     Command::AddReplica { shard: None, node: NodeId(node), quorum: None }
 }
 
+/// The number of slots of each shard.
 fn sizes(cluster: &Cluster) -> Vec<u16> {
     cluster.shards.values().map(|record| SlotRange::count(&record.ranges())).collect()
 }
@@ -79,11 +86,13 @@ fn sizes(cluster: &Cluster) -> Vec<u16> {
 #[test]
 fn a_command_that_contradicts_a_pending_request_is_refused_until_that_is_withdrawn() {
     let mut cluster = cluster(2, 6);
-    let number = cluster.submit(&moving(0, 100, 1), None).unwrap().request;
+    let number = cluster.submit(&move_slots(0, 100, 1), None).unwrap().request;
+
     let remove = Command::RemoveShard(ShardId(1));
     let why = refusal(&mut cluster, remove.clone());
     assert!(why.contains(&format!("kv admin withdraw {number}")), "{why}");
-    assert_eq!(cluster.submit(&moving(0, 100, 1), None).unwrap().request, number);
+    assert_eq!(cluster.submit(&move_slots(0, 100, 1), None).unwrap().request, number);
+
     cluster.submit(&Command::Withdraw(number), None).unwrap();
     assert!(cluster.migrations().is_empty());
     run(&mut cluster, remove);
@@ -97,6 +106,7 @@ fn the_number_of_a_removed_shard_is_not_used_again() {
     cluster.automate(PlacementMode::Automatic, &BTreeSet::new());
     settle(&mut cluster);
     assert_eq!(cluster.desired.shards, [ShardId(0), ShardId(2)].into());
+
     let replace = Command::Replace { shard: None, node: NodeId(7), with: NodeId(4) };
     assert!(refusal(&mut cluster, replace).contains("belongs to shard s1"));
 }
@@ -104,7 +114,7 @@ fn the_number_of_a_removed_shard_is_not_used_again() {
 #[test]
 fn the_automatic_placement_undoes_no_command() {
     let mut cluster = cluster(2, 8);
-    run(&mut cluster, moving(0, 300, 1));
+    run(&mut cluster, move_slots(0, 300, 1));
     run(&mut cluster, Command::RemoveReplica { shard: None, node: NodeId(5), quorum: None });
     let before = cluster.shards.clone();
     cluster.automate(PlacementMode::Automatic, &BTreeSet::new());
@@ -122,18 +132,19 @@ fn the_automatic_placement_undoes_no_command() {
 #[test]
 fn removing_a_shard_moves_only_its_slots() {
     let mut cluster = cluster(3, 9);
-    run(&mut cluster, moving(0, 1000, 0));
+    run(&mut cluster, move_slots(0, 1000, 0));
     let kept = cluster.slots(ShardId(0));
     run(&mut cluster, Command::RemoveShard(ShardId(2)));
     assert_eq!(cluster.slots(ShardId(0)), kept);
+
     run(&mut cluster, Command::Rebalance);
     assert_eq!(sizes(&cluster), [512, 512]);
 }
 
 #[test]
 fn shard_is_inferred_only_if_unambiguous() {
-    assert!(refusal(&mut cluster(2, 7), adding(7)).contains("--shard"));
-    run(&mut cluster(1, 4), adding(4));
+    assert!(refusal(&mut cluster(2, 7), add_replica(7)).contains("--shard"));
+    run(&mut cluster(1, 4), add_replica(4));
 }
 
 #[test]
@@ -147,10 +158,11 @@ fn a_quorum_that_survives_no_failure_gets_a_warning() {
 #[test]
 fn a_command_that_is_sent_again_takes_effect_once() {
     let mut cluster = cluster(2, 6);
-    let number = cluster.submit(&moving(0, 9, 1), Some(7)).unwrap().request;
+    let number = cluster.submit(&move_slots(0, 9, 1), Some(7)).unwrap().request;
     settle(&mut cluster);
-    run(&mut cluster, moving(0, 9, 0));
-    assert_eq!(cluster.submit(&moving(0, 9, 1), Some(7)).unwrap().request, number);
+    run(&mut cluster, move_slots(0, 9, 0));
+
+    assert_eq!(cluster.submit(&move_slots(0, 9, 1), Some(7)).unwrap().request, number);
     assert!(cluster.migrations().is_empty());
 }
 
@@ -158,13 +170,16 @@ fn a_command_that_is_sent_again_takes_effect_once() {
 fn a_former_member_does_not_return_with_writes_that_were_given_up() {
     let mut cluster = cluster(1, 4);
     run(&mut cluster, Command::Replace { shard: None, node: NodeId(3), with: NodeId(4) });
+
     let lost: BTreeSet<NodeId> = [1, 2].map(NodeId).into();
     for id in &lost {
         let node = cluster.nodes.get_mut(id).unwrap();
-        (node.session, node.is_repairing) = (Some(SessionId(100 + id.0)), true);
+        node.session = Some(SessionId(100 + id.0));
+        node.is_repairing = true;
     }
+
     run(&mut cluster, Command::AcceptLoss { shard: None, lost, at: 0 });
-    assert!(refusal(&mut cluster, adding(3)).contains("given up"));
+    assert!(refusal(&mut cluster, add_replica(3)).contains("given up"));
 }
 
 #[test]
@@ -173,35 +188,38 @@ fn inherited_commands_are_completed() {
     let members = Membership { voters: [1, 2, 7].map(NodeId).into(), write_quorum: 2 };
     cluster.shards.get_mut(&ShardId(0)).unwrap().requested = Some(members.clone());
     cluster.nodes.insert(NodeId(20), Node { home: Some(ShardId(5)), ..Node::default() });
-    cluster.desired = Desired { inherited: vec![moving(0, 12, 1)], ..Desired::default() };
+    cluster.desired = Desired { inherited: vec![move_slots(0, 12, 1)], ..Desired::default() };
+
     cluster.reconcile();
     settle(&mut cluster);
     assert_eq!(cluster.shards[&ShardId(0)].membership(), members);
-    assert_eq!((sizes(&cluster), cluster.desired.next_shard), (vec![500, 524], ShardId(6)));
+    assert_eq!(sizes(&cluster), [500, 524]);
+    assert_eq!(cluster.desired.next_shard, ShardId(6));
 }
 
 fn any_command() -> impl Strategy<Value = Command> {
-    let (node, shard) = ((1..14_u64).prop_map(NodeId), (0..4_u64).prop_map(ShardId));
-    let of = proptest::option::of(shard.clone());
+    let node = (1..14_u64).prop_map(NodeId);
+    let shard = (0..4_u64).prop_map(ShardId);
+    let optional_shard = proptest::option::of(shard.clone());
+    let any_move = (0..1000_u16, 1..600_u16, 0..4_u64)
+        .prop_map(|(start, count, to)| move_slots(start, SLOT_COUNT.min(start + count), to));
+
     prop_oneof![
         Just(Command::Rebalance),
         Just(Command::AddShards),
-        (0..1000_u16, 1..600_u16, 0..4_u64).prop_map(|(start, count, to)| moving(
-            start,
-            SLOT_COUNT.min(start + count),
-            to
-        )),
+        any_move,
         shard.prop_map(Command::RemoveShard),
         node.clone().prop_map(Command::Drain),
         node.clone().prop_map(Command::Undrain),
-        (of.clone(), node.clone()).prop_map(|(shard, node)| Command::AddReplica {
+        (optional_shard.clone(), node.clone()).prop_map(|(shard, node)| Command::AddReplica {
             shard,
             node,
             quorum: None
         }),
         node.clone().prop_map(|node| Command::RemoveReplica { shard: None, node, quorum: None }),
         (node.clone(), node).prop_map(|(node, with)| Command::Replace { shard: None, node, with }),
-        (of, 0..5_usize).prop_map(|(shard, quorum)| Command::SetQuorum { shard, quorum }),
+        (optional_shard, 0..5_usize)
+            .prop_map(|(shard, quorum)| Command::SetQuorum { shard, quorum }),
         (1..8_u64).prop_map(Command::Withdraw),
         (1..8_u64).prop_map(|id| Command::Abort(MigrationId(id))),
     ]
@@ -216,15 +234,21 @@ proptest! {
             if cluster.submit(&command, None).is_err() {
                 prop_assert_eq!(&cluster, &before, "a refusal changes nothing");
             }
+
             let mut again = cluster.clone();
             again.reconcile();
             prop_assert_eq!(&again, &cluster, "one call takes all steps");
+
             if writers_act {
                 step(&mut cluster);
             }
+
+            // Each slot has exactly one owner.
             let owned: Vec<_> = cluster.shards.values().flat_map(ShardRecord::ranges).collect();
             prop_assert_eq!(SlotRange::count(&owned), SLOT_COUNT);
             prop_assert_eq!(SlotRange::count(&SlotRange::joined(owned)), SLOT_COUNT);
+
+            // Each member is in one shard, to which its disk belongs.
             let mut shard_of = BTreeMap::new();
             for record in cluster.shards.values() {
                 for node in record.members() {
@@ -233,8 +257,12 @@ proptest! {
                 }
             }
         }
+
         settle(&mut cluster);
-        prop_assert!(cluster.desired.drained.iter().all(|it| cluster.shard_with(*it).is_none()));
+        for node in &cluster.desired.drained {
+            prop_assert_eq!(cluster.shard_with(*node), None);
+        }
+
         run(&mut cluster, Command::Rebalance);
         let sizes = sizes(&cluster);
         prop_assert!(sizes.iter().max().unwrap() - sizes.iter().min().unwrap() <= 1);
@@ -289,17 +317,19 @@ fn every_slot_has_one_shard_and_every_node_at_most_one() {
             first_assignment(&nodes(1..=count), &Domains::default(), shards, replication_factor)
                 .unwrap();
         assert_eq!(plan.len(), usize::from(shards));
+
         for number in 0..crate::SLOT_COUNT {
             let slot = Slot::new(number).unwrap();
             let owners =
                 plan.iter().filter(|shard| shard.slots.iter().any(|range| range.contains(slot)));
             assert_eq!(owners.count(), 1);
         }
-        let members: Vec<NodeId> = plan.iter().flat_map(|s| s.voters.clone()).collect();
+
+        let members: Vec<NodeId> = plan.iter().flat_map(|shard| shard.voters.clone()).collect();
         let distinct: BTreeSet<NodeId> = members.iter().copied().collect();
         assert_eq!(members.len(), distinct.len());
-        assert!(plan.iter().all(|s| s.voters.len() == replication_factor));
-        assert!(plan.iter().all(|s| s.voters.contains(&s.writer)));
+        assert!(plan.iter().all(|shard| shard.voters.len() == replication_factor));
+        assert!(plan.iter().all(|shard| shard.voters.contains(&shard.writer)));
     }
 }
 
