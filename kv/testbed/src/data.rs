@@ -13,11 +13,16 @@ pub const PRIVATE_PREFIX: &[u8] = b"\xff";
 /// Start of the names of the keys that were chosen for their slots.
 pub(crate) const PROBE_PREFIX: &str = "probe";
 
-/// The end of a long name, and the bytes that replace its first half in the key.
+/// End of a long name.
 const LONG_END: &str = "longlong";
+
+/// Bytes that replace the first half of `LONG_END` in a key. The rest selects the slot.
 const BINARY_END: &[u8] = b"\0\xff\n\x80";
 
-/// What the data of a run looks like.
+/// The number that the empty value stands for.
+const EMPTY_NUMBER: i64 = 1;
+
+/// Sizes and distribution of the data of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataShape {
     /// Minimum size of a value, in bytes.
@@ -27,7 +32,7 @@ pub struct DataShape {
     pub key_slots: Option<u16>,
     /// Whether some keys and values have the largest size that the API accepts.
     pub has_extreme_sizes: bool,
-    /// Maximum number of rows in a page of a scan. Few rows let much happen between the pages.
+    /// Maximum number of rows in a page of a scan. Small pages let more writes interleave.
     pub page_rows: u32,
 }
 
@@ -42,45 +47,61 @@ impl DataShape {
     #[must_use]
     pub fn key(self, name: &str) -> Bytes {
         let own_slot = slot_of(name.as_bytes()).number();
-        let slot = self
-            .key_slots
-            .map_or(own_slot, |count| own_slot % count * ((SLOT_COUNT - 1) / (count - 1).max(1)));
+        let slot = self.slot_for(own_slot);
         let is_longest = self.has_extreme_sizes && own_slot.is_multiple_of(3);
 
-        let mut start = match name.strip_suffix(LONG_END) {
-            Some(start) => [start.as_bytes(), BINARY_END].concat(),
-            None if name.starts_with(PROBE_PREFIX) || (slot == own_slot && !is_longest) => {
-                return Bytes::copy_from_slice(name.as_bytes());
-            }
-            None => [name.as_bytes(), b"\0\0"].concat(),
+        // A zero byte ends the name, so that `key_name` can ignore what follows.
+        let mut start = if let Some(start) = name.strip_suffix(LONG_END) {
+            [start.as_bytes(), BINARY_END].concat()
+        } else if name.starts_with(PROBE_PREFIX) || (slot == own_slot && !is_longest) {
+            return Bytes::copy_from_slice(name.as_bytes());
+        } else {
+            [name.as_bytes(), b"\0\0"].concat()
         };
         if is_longest {
             start.resize(KEY_BYTES_MAX - size_of::<u32>(), 0xff);
         }
 
+        // The last four bytes are chosen so that the key hashes to the slot.
         let mut keys = (0..=u32::MAX).map(|end| [&start[..], &end.to_le_bytes()].concat());
         let key = keys.find(|key| slot_of(key).number() == slot);
         key.expect("four bytes can give any checksum").into()
     }
 
-    /// The value for a number. The first one is empty, and some are long.
+    /// The slot for the key of a name that hashes to `own_slot`.
+    fn slot_for(self, own_slot: u16) -> u16 {
+        let Some(count) = self.key_slots else { return own_slot };
+        let spacing = (SLOT_COUNT - 1) / (count - 1).max(1);
+        (own_slot % count) * spacing
+    }
+
+    /// The value for a number: its digits, padded with spaces. One value is empty, and some are
+    /// long.
     pub(crate) fn value(self, number: i64) -> Bytes {
-        let bytes = match number {
-            1 => return Bytes::new(),
-            _ if self.has_extreme_sizes && number % 48 == 10 => VALUE_BYTES_MAX,
-            _ if self.has_extreme_sizes && number % 4 == 0 => 10_000,
-            _ if number % 16 == 0 => 2000,
-            _ => 0,
+        if number == EMPTY_NUMBER {
+            return Bytes::new();
+        }
+
+        let size = if self.has_extreme_sizes && number % 48 == 10 {
+            VALUE_BYTES_MAX
+        } else if self.has_extreme_sizes && number % 4 == 0 {
+            10_000
+        } else if number % 16 == 0 {
+            2000
+        } else {
+            0
         };
+
         let digits = number.to_string();
-        let padding = bytes.max(self.value_bytes).saturating_sub(digits.len());
+        let padding = size.max(self.value_bytes).saturating_sub(digits.len());
         (" ".repeat(padding) + &digits).into()
     }
 }
 
-/// The reverse of [`DataShape::key`].
+/// The name of a key: the inverse of [`DataShape::key`].
 pub(crate) fn key_name(key: &[u8]) -> String {
-    let (name, rest) = key.split_at(key.iter().position(|byte| *byte == 0).unwrap_or(key.len()));
+    let name_end = key.iter().position(|byte| *byte == 0).unwrap_or(key.len());
+    let (name, rest) = key.split_at(name_end);
     let end = if rest.starts_with(BINARY_END) { LONG_END } else { "" };
     format!("{}{end}", String::from_utf8_lossy(name))
 }
@@ -88,8 +109,9 @@ pub(crate) fn key_name(key: &[u8]) -> String {
 /// Parses the number that a session wrote. Any other value becomes -1, which no session writes.
 pub(crate) fn integer(value: &[u8]) -> i64 {
     if value.is_empty() {
-        return 1;
+        return EMPTY_NUMBER;
     }
+
     let text = std::str::from_utf8(value.trim_ascii_start()).ok();
     text.and_then(|text| text.parse().ok()).unwrap_or(-1)
 }

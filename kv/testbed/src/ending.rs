@@ -26,7 +26,8 @@ pub struct Placement(Vec<(u32, Vec<SlotRange>)>);
 
 impl From<&Overview> for Placement {
     fn from(cluster: &Overview) -> Self {
-        Self(cluster.shards.iter().map(|it| (number(it.shard), it.slots.clone())).collect())
+        let shards = cluster.shards.iter();
+        Self(shards.map(|shard| (number(shard.shard), shard.slots.clone())).collect())
     }
 }
 
@@ -38,10 +39,16 @@ impl Placement {
         Self((0..).zip(ranges).map(|(shard, range)| (shard, vec![range])).collect())
     }
 
-    /// One key that no client uses for each shard that has slots.
+    /// For each shard that has slots, one of its keys that no client uses.
     #[must_use]
     pub fn probe_keys(&self) -> Vec<(u32, String)> {
-        self.0.iter().filter_map(|(shard, slots)| Some((*shard, key_in(*slots.first()?)))).collect()
+        let mut keys = Vec::new();
+        for (shard, ranges) in &self.0 {
+            if let Some(range) = ranges.first() {
+                keys.push((*shard, key_in(*range)));
+            }
+        }
+        keys
     }
 
     /// Whether every shard has a writer that serves.
@@ -54,7 +61,9 @@ impl Placement {
     pub async fn unreadable_slot(&self, mut client: Client, within: Duration) -> Option<u16> {
         client.set_timeout(within);
         let ranges = self.0.iter().flat_map(|(_, ranges)| ranges);
-        for slot in Vec::from_iter(ranges.flat_map(|range| [range.start(), range.end() - 1])) {
+        let slots: Vec<u16> = ranges.flat_map(|range| [range.start(), range.end() - 1]).collect();
+
+        for slot in slots {
             let key = key_in(SlotRange::new(slot, slot + 1)?);
             if client.get(key.into(), Level::Quorum).await.ok().is_none() {
                 return Some(slot);
@@ -73,21 +82,22 @@ impl Placement {
         let mut events = Vec::new();
         for (shard, _) in &self.0 {
             if let Some((node, status)) = writer(statuses, *shard) {
-                let (runs, committed) = (&status.runs, status.committed);
-                events.push(json!({ "event": "final_log", "node": node, "shard": shard, "runs": runs, "committed": committed }));
+                events.push(json!({
+                    "event": "final_log",
+                    "node": node,
+                    "shard": shard,
+                    "runs": status.runs,
+                    "committed": status.committed,
+                }));
             }
+
             for node in members(*shard) {
                 let status = statuses.get(&node);
-                let applied_in = |status: &Status| {
-                    let holds =
-                        |(_, first, last): &&_| (*first..=*last).contains(&status.committed);
-                    status.runs.iter().find(holds).map(|(epoch, ..)| epoch.0)
-                };
                 events.push(json!({
                     "event": "final_state",
                     "node": node,
                     "shard": shard,
-                    "epoch": status.and_then(applied_in).unwrap_or(0),
+                    "epoch": status.and_then(committed_epoch).unwrap_or(0),
                     "committed": status.map_or(0, |status| status.committed.0),
                     "digest": status.and_then(|status| status.digest).unwrap_or(0),
                     "live": status.is_some(),
@@ -99,13 +109,21 @@ impl Placement {
     }
 }
 
+/// The epoch of a member's last committed entry, if its log has that entry.
+fn committed_epoch(status: &Status) -> Option<u64> {
+    let (epoch, ..) =
+        status.runs.iter().find(|(_, first, last)| (*first..=*last).contains(&status.committed))?;
+    Some(epoch.0)
+}
+
 /// Serving writer of a shard, if there is one. If several nodes claim the role, the one with the
 /// highest epoch.
 fn writer(statuses: &Statuses, shard: u32) -> Option<(u64, &Status)> {
-    let statuses = statuses.iter().map(|(node, status)| (*node, status));
-    let writers =
-        statuses.filter(|(_, it)| it.shard.map(number) == Some(shard) && it.writer_of.is_some());
-    writers.max_by_key(|(node, status)| (status.writer_of, status.committed, *node))
+    statuses
+        .iter()
+        .map(|(node, status)| (*node, status))
+        .filter(|(_, status)| status.shard.map(number) == Some(shard) && status.writer_of.is_some())
+        .max_by_key(|(node, status)| (status.writer_of, status.committed, *node))
 }
 
 /// A key in one of these slots that no client uses.
@@ -122,13 +140,13 @@ mod tests {
     #[test]
     fn every_shard_has_a_probe_key_of_its_own_slots() {
         for shards in [1, 2, 5] {
-            let (keys, ranges) =
-                (Placement::even(shards).probe_keys(), SlotRange::partition(shards).unwrap());
+            let keys = Placement::even(shards).probe_keys();
+            let ranges = SlotRange::partition(shards).unwrap();
+
             assert_eq!(keys.len(), ranges.len());
-            assert!(
-                keys.iter()
-                    .all(|(shard, key)| ranges[*shard as usize].contains(slot_of(key.as_bytes())))
-            );
+            for (shard, key) in keys {
+                assert!(ranges[shard as usize].contains(slot_of(key.as_bytes())));
+            }
         }
     }
 }

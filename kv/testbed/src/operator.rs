@@ -20,6 +20,7 @@ use crate::order::{AdminAction, Order, Resharding};
 
 /// Delay between retries of a command, and poll interval for the state of the cluster.
 pub const RETRY_AFTER: Duration = Duration::from_millis(100);
+
 /// Time after the last fault within which all requests must end.
 const REST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,7 +37,7 @@ pub struct Report {
     command: Command,
     token: u64,
     accepted: Result<Accepted, AdminError>,
-    /// The end of the wait for an accepted command.
+    /// Result of the wait for the request. `None` if the command was definitely not accepted.
     outcome: Option<Result<(), AdminError>>,
 }
 
@@ -55,7 +56,8 @@ impl Operator {
         rng: &mut StdRng,
         done_by: Instant,
     ) -> Option<Result<(), AdminError>> {
-        let command = command(order, &client.overview().await.ok()?, rng)?;
+        let cluster = client.overview().await.ok()?;
+        let command = command_for(order, &cluster, rng)?;
         self.send(client, command, rng, done_by).await
     }
 
@@ -68,10 +70,10 @@ impl Operator {
         done_by: Instant,
     ) -> Option<Result<(), AdminError>> {
         let note = |report: &str| {
-            (self.note)(
-                json!({ "event": "admin", "command": command.to_string(), "report": report }),
-            );
+            let command = command.to_string();
+            (self.note)(json!({ "event": "admin", "command": command, "report": report }));
         };
+
         let token = rng.random();
         let accepted = client.submit(&command, token, false).await;
         let outcome = match &accepted {
@@ -83,14 +85,17 @@ impl Operator {
             Err(error @ AdminError::Unknown(_)) => Some(Err(error.clone())),
             Err(_) => None,
         };
-        let error = accepted.as_ref().err().or(outcome.as_ref().and_then(|it| it.as_ref().err()));
-        note(&error.map_or("done".to_owned(), AdminError::to_string));
+
+        match (&accepted, &outcome) {
+            (Err(error), _) | (_, Some(Err(error))) => note(&error.to_string()),
+            _ => note("done"),
+        }
         self.reports().push(Report { command, token, accepted, outcome: outcome.clone() });
         outcome
     }
 
     /// Waits until no request is pending, and checks the cluster against the commands. `first` is
-    /// the cluster of that many nodes before the first command.
+    /// the cluster before the first command, and `nodes` is its number of nodes.
     ///
     /// # Errors
     /// Describes a request that does not finish, a false report, or a difference between the
@@ -102,22 +107,26 @@ impl Operator {
         session_timeout: Duration,
     ) -> Result<Overview, String> {
         let give_up_at = Instant::now() + REST_TIMEOUT;
-        // The automatic placement may make another request right after one has ended.
-        let mut before = None;
+        let mut previous = None;
         loop {
             let overview = client.overview().await.map_err(|error| error.to_string());
-            match overview {
-                Ok(it) if it.waits_for.is_empty() && before.as_ref() == Some(&it) => {
-                    if !first.shards.is_empty() {
-                        expected::check(nodes, first, &self.reports(), &it)?;
-                    }
-                    return Ok(it);
+
+            // Automatic placement may make another request right after one has ended, so the
+            // cluster is at rest only if two polls in a row agree.
+            if let Ok(cluster) = &overview
+                && cluster.waits_for.is_empty()
+                && previous.as_ref() == Some(cluster)
+            {
+                if !first.shards.is_empty() {
+                    expected::check(nodes, first, &self.reports(), cluster)?;
                 }
-                _ if Instant::now() >= give_up_at => {
-                    return Err(format!("the cluster does not converge: {}", one_line(&overview?)));
-                }
-                _ => before = overview.ok(),
+                return overview;
             }
+
+            if Instant::now() >= give_up_at {
+                return Err(format!("the cluster does not converge: {}", one_line(&overview?)));
+            }
+            previous = overview.ok();
             sleep(session_timeout / 2).await;
         }
     }
@@ -128,51 +137,54 @@ impl Operator {
     }
 }
 
-/// The state of a cluster, for a message.
+/// Formats the state of a cluster on one line, for an error message.
 #[must_use]
 pub fn one_line(overview: &Overview) -> String {
     overview.to_string().replace('\n', " | ")
 }
 
 /// The command that an order means in the current cluster. `None` if there is none now.
-fn command(order: Order, cluster: &Overview, rng: &mut StdRng) -> Option<Command> {
-    let id = |shard: u16| ShardId(shard.into());
-    let shard_with = |node: u64| {
-        let found = cluster.shards.iter().find(|it| it.voters.contains(&NodeId(node)))?;
-        Some(found.shard)
-    };
-    // A former member of the shard may return, too.
-    let mut spare = |shard: ShardId| {
-        let former = cluster.retired.iter().filter(|(_, home)| **home == shard);
-        let spare: Vec<NodeId> = former.map(|(id, _)| id).chain(&cluster.idle).copied().collect();
-        spare.choose(rng).copied()
-    };
-    Some(match order {
+fn command_for(order: Order, cluster: &Overview, rng: &mut StdRng) -> Option<Command> {
+    let command = match order {
         Order::ReplaceMember(node) => {
-            let shard = shard_with(node)?;
-            Command::Replace { shard: Some(shard), node: NodeId(node), with: spare(shard)? }
+            let node = NodeId(node);
+            let shard = cluster.shards.iter().find(|shard| shard.voters.contains(&node))?.shard;
+            Command::Replace { shard: Some(shard), node, with: spare_node(shard, cluster, rng)? }
         }
         Order::RemoveMember(node) => {
             Command::RemoveReplica { shard: None, node: NodeId(node), quorum: None }
         }
         Order::Drain(node) => Command::Drain(NodeId(node)),
+
         Order::Reshard(Resharding::AddShards) => Command::Rebalance,
-        Order::Reshard(Resharding::Remove(shard)) => Command::RemoveShard(id(shard)),
+        Order::Reshard(Resharding::Remove(shard)) => Command::RemoveShard(ShardId(shard.into())),
         Order::Reshard(Resharding::Move { slots, to }) => {
-            Command::Move { slots: vec![slots], to: id(to) }
+            Command::Move { slots: vec![slots], to: ShardId(to.into()) }
         }
+
         Order::Admin(AdminAction::AddReplica(shard)) => {
-            Command::AddReplica { shard: Some(id(shard)), node: spare(id(shard))?, quorum: None }
+            let shard = ShardId(shard.into());
+            let node = spare_node(shard, cluster, rng)?;
+            Command::AddReplica { shard: Some(shard), node, quorum: None }
         }
         Order::Admin(AdminAction::SetQuorum { shard, quorum }) => {
-            Command::SetQuorum { shard: Some(id(shard)), quorum }
+            Command::SetQuorum { shard: Some(ShardId(shard.into())), quorum }
         }
         Order::Admin(AdminAction::Withdraw) => {
-            let pending = cluster.requests.iter().rfind(|it| it.state == RequestState::Pending)?;
-            Command::Withdraw(pending.number)
+            let newest =
+                cluster.requests.iter().rfind(|request| request.state == RequestState::Pending)?;
+            Command::Withdraw(newest.number)
         }
         Order::Admin(AdminAction::Abort) => Command::Abort(cluster.migrations.last()?.id),
         Order::Admin(AdminAction::Undrain) => Command::Undrain(*cluster.drained.first()?),
         Order::Admin(AdminAction::Automate) => Command::SetPlacement(PlacementMode::Automatic),
-    })
+    };
+    Some(command)
+}
+
+/// Chooses a random node to join a shard: a former member of that shard, or an idle node.
+fn spare_node(shard: ShardId, cluster: &Overview, rng: &mut StdRng) -> Option<NodeId> {
+    let former = cluster.retired.iter().filter(|(_, home)| **home == shard).map(|(node, _)| node);
+    let candidates: Vec<NodeId> = former.chain(&cluster.idle).copied().collect();
+    candidates.choose(rng).copied()
 }

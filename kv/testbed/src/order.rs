@@ -22,21 +22,22 @@ pub enum Order {
 }
 
 impl Order {
-    /// Reads an order from the name of its action and its value, which is the id of a node or a
-    /// text.
+    /// Parses an order from the name of its action and its value, which is a node id or a text.
     ///
     /// # Errors
-    /// A message with the allowed values.
+    /// If the action or its value is invalid. The message lists the allowed ones.
     pub fn parse(action: &str, value: &str) -> Result<Self, String> {
         let node = || value.parse().map_err(|_| format!("{action} needs the id of a node"));
+
         match action {
             "replace_member" => node().map(Self::ReplaceMember),
             "drain" => node().map(Self::Drain),
             "remove_member" => node().map(Self::RemoveMember),
-            "reshard" => value.parse().map(Self::Reshard).map_err(|it| it.to_string()),
+            "reshard" => value.parse().map(Self::Reshard).map_err(|error| error.to_string()),
             "admin" => value.parse().map(Self::Admin),
             _ => Err(format!(
-                "unknown order {action}; allowed: replace_member, drain, remove_member, reshard, admin"
+                "unknown order {action}; allowed: replace_member, drain, remove_member, \
+                 reshard, admin"
             )),
         }
     }
@@ -47,7 +48,7 @@ impl Order {
 pub enum Resharding {
     /// Idle nodes form new shards, and the slots are spread evenly.
     AddShards,
-    /// The shard gives up its slots, and ends.
+    /// The slots of this shard move to the others, and the shard is removed.
     Remove(u16),
     /// Slots move to a shard.
     Move {
@@ -58,10 +59,11 @@ pub enum Resharding {
     },
 }
 
-/// Error: unknown text. Its message lists the allowed ones.
+/// Error: a text that describes no [`Resharding`]. The message lists the allowed forms.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown resharding \"{0}\"; allowed: \"add shards\", \"remove SHARD\", \"move FIRST..END to SHARD\", such as \"move 0..512 to 1\""
+    "unknown resharding \"{0}\"; allowed: \"add shards\", \"remove SHARD\", \
+     \"move FIRST..END to SHARD\", such as \"move 0..512 to 1\""
 )]
 pub struct UnknownResharding(String);
 
@@ -81,6 +83,7 @@ impl FromStr for Resharding {
             }
             _ => None,
         };
+
         parse().ok_or_else(|| UnknownResharding(text.to_owned()))
     }
 }
@@ -95,7 +98,7 @@ impl fmt::Display for Resharding {
     }
 }
 
-/// Another command. The operator takes its nodes and numbers from the state of the cluster.
+/// Any other command. The operator chooses its arguments from the state of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminAction {
     /// Adds a node without a role to this shard.
@@ -133,10 +136,11 @@ impl FromStr for AdminAction {
             ["automate"] => Some(Self::Automate),
             _ => None,
         };
+
         parse().ok_or_else(|| {
             format!(
-                "unknown command \"{text}\"; allowed: \"add replica to SHARD\", \"set quorum of SHARD to Q\", \"withdraw\", \
-                 \"abort\", \"undrain\", \"automate\""
+                "unknown command \"{text}\"; allowed: \"add replica to SHARD\", \
+                 \"set quorum of SHARD to Q\", \"withdraw\", \"abort\", \"undrain\", \"automate\""
             )
         })
     }
@@ -160,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_read_as_it_is_written() {
+    fn resharding_round_trips_and_rejects_invalid_text() {
         for text in ["add shards", "remove 1", "move 0..512 to 1"] {
             assert_eq!(text.parse::<Resharding>().unwrap().to_string(), text);
         }

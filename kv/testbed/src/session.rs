@@ -8,7 +8,7 @@ use kv::client::Client;
 use kv::error::{ClientError, Outcome};
 use kv::request::Reply;
 use kv::scan::{Row, Scan};
-use kv_core::{Condition, Etag, Level, slot_of};
+use kv_core::{Condition, Etag, Level, Version, slot_of};
 use serde::Serialize;
 
 use crate::data::{DataShape, PRIVATE_PREFIX, integer, key_name};
@@ -17,15 +17,15 @@ use crate::number;
 /// An operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Returns its value.
+    /// Returns the value of the key.
     Read(Level),
-    /// Sets it to this number.
+    /// Sets the key to this number.
     Write(i64),
-    /// Removes it.
+    /// Removes the key.
     Delete,
-    /// Sets it to the second number if it has the first, or if it has no value.
+    /// Sets the key to the second number if its value is the first. `None` means no value.
     Cas(Option<i64>, i64),
-    /// Returns all keys that begin with it, and their values.
+    /// Returns all keys that have the key as their prefix, and their values.
     Scan(Level),
 }
 
@@ -83,24 +83,21 @@ impl Session {
     /// Checks that the session token of a reply is not older than the one that the client had, and
     /// that the client keeps it. A history shows that only if a read goes to a replica that is
     /// behind.
-    fn check_token(
-        &self,
-        key: &[u8],
-        reply: &Reply,
-        had: Option<kv_core::Version>,
-    ) -> Result<(), String> {
-        let (node, token) = (reply.node, reply.token);
-        if let Some(had) = had.filter(|had| *had > token) {
+    fn check_token(&self, key: &[u8], reply: &Reply, had: Option<Version>) -> Result<(), String> {
+        let Reply { node, token, .. } = *reply;
+        if let Some(had) = had
+            && had > token
+        {
             return Err(format!(
                 "has the session token {had}, and reads at {node} with the older {token}"
             ));
         }
-        let is_known = self.client.cluster().owner(slot_of(key)) == Some(reply.shard);
-        if is_known && self.client.token(key) < Some(token) {
-            Err(format!("does not keep the session token {token} of {node}"))
-        } else {
-            Ok(())
+
+        let is_from_known_owner = self.client.cluster().owner(slot_of(key)) == Some(reply.shard);
+        if is_from_known_owner && self.client.token(key) < Some(token) {
+            return Err(format!("does not keep the session token {token} of {node}"));
         }
+        Ok(())
     }
 
     /// Performs an operation. Returns at the deadline at the latest.
@@ -110,68 +107,84 @@ impl Session {
             Operation::Scan(_) => Bytes::copy_from_slice(key.as_bytes()),
             _ => self.keys.entry(key.to_owned()).or_insert_with(|| shape.key(key)).clone(),
         };
-        let client = &mut self.client;
-        let owner = client.cluster().owner(slot_of(&key));
-        let had = client.token(&key).filter(|_| operation == Operation::Read(Level::Replica));
+
+        // The operation may change what the client knows about the key.
+        let owner_before = self.client.cluster().owner(slot_of(&key));
+        let token_before = self.client.token(&key);
+
         let outcome = match operation {
-            Operation::Read(level) => client.get(key.clone(), level).await,
-            Operation::Write(value) => client.set(key.clone(), shape.value(value)).await,
-            Operation::Delete => client.delete(key.clone()).await,
+            Operation::Read(level) => self.client.get(key.clone(), level).await,
+            Operation::Write(value) => self.client.set(key.clone(), shape.value(value)).await,
+            Operation::Delete => self.client.delete(key.clone()).await,
             Operation::Cas(from, to) => {
-                // A run writes each value once, so its version stands for it. Both are used.
-                let seen = self.seen.filter(|(value, _)| Some(*value) == from && to % 2 == 0);
-                let condition = match (from, seen) {
-                    (None, _) => Condition::Absent,
-                    (_, Some((_, etag))) => Condition::Version(etag),
-                    (Some(from), None) => Condition::Value(shape.value(from)),
-                };
-                client.set_if(key.clone(), shape.value(to), condition).await
+                let condition = self.cas_condition(from, to);
+                self.client.set_if(key.clone(), shape.value(to), condition).await
             }
             Operation::Scan(level) => return self.scan(key, level).await,
         };
-        if let Outcome::Ok(reply) = &outcome {
-            let value = match operation {
-                Operation::Write(value) | Operation::Cas(_, value) => Some(value),
-                _ => reply.value.as_deref().map(integer),
-            };
-            self.seen = value.zip(reply.etag);
-        }
-        let had = |reply: &Reply| had.filter(|_| owner == Some(reply.shard));
-        let checked = match &outcome {
-            Outcome::Ok(reply) => self.check_token(&key, reply, had(reply)),
-            Outcome::Fail(_) | Outcome::Info(_) => Ok(()),
+        let Outcome::Ok(reply) = &outcome else { return Answer::new(&key, outcome) };
+
+        let value = match operation {
+            Operation::Write(value) | Operation::Cas(_, value) => Some(value),
+            _ => reply.value.as_deref().map(integer),
         };
-        Answer { violation: checked.err(), ..Answer::new(&key, outcome) }
+        self.seen = value.zip(reply.etag);
+
+        // Only a `replica` read depends on the token, and tokens of two shards are not comparable.
+        let is_bound_by_token =
+            operation == Operation::Read(Level::Replica) && owner_before == Some(reply.shard);
+        let had = token_before.filter(|_| is_bound_by_token);
+        let violation = self.check_token(&key, reply, had).err();
+        Answer { violation, ..Answer::new(&key, outcome) }
+    }
+
+    /// The condition of a compare-and-set. A run writes each value once, so the version of a value
+    /// can stand for it. An even `to` uses the version if it is known, so both kinds are tested.
+    fn cas_condition(&self, from: Option<i64>, to: i64) -> Condition {
+        let Some(from) = from else { return Condition::Absent };
+        match self.seen {
+            Some((value, etag)) if value == from && to % 2 == 0 => Condition::Version(etag),
+            _ => Condition::Value(self.shape.value(from)),
+        }
+    }
+
+    /// Performs a scan, and checks the order and the prefix of its rows.
+    async fn scan(&mut self, prefix: Bytes, level: Level) -> Answer {
+        let limit = self.shape.page_rows;
+        let scan = Scan { prefix: prefix.clone(), values: true, limit, level, cursor: None };
+        let result = tokio::time::timeout(self.deadline, self.read_pages(scan)).await;
+        let rows = match result.unwrap_or_else(|_| Err("the scan timed out".to_owned())) {
+            Ok(rows) => rows,
+            Err(error) => return Answer { error: Some(error), ..Answer::default() },
+        };
+
+        let is_ordered = rows.is_sorted_by(|row, next| {
+            (slot_of(&row.key), &row.key) < (slot_of(&next.key), &next.key)
+        });
+        let is_valid = is_ordered && rows.iter().all(|row| row.key.starts_with(&prefix));
+        let violation = (!is_valid)
+            .then(|| "scans a key twice, out of order, or without the prefix".to_owned());
+
+        let rows = rows
+            .iter()
+            .filter(|row| !row.key.starts_with(PRIVATE_PREFIX))
+            .map(|row| (key_name(&row.key), row.value.as_deref().map_or(-1, integer)))
+            .collect();
+        Answer { rows: Some(rows), violation, ..Answer::default() }
     }
 
     /// Reads all pages of a scan.
-    async fn scan(&mut self, prefix: Bytes, level: Level) -> Answer {
-        let limit = self.shape.page_rows;
-        let mut scan = Scan { prefix, values: true, limit, level, cursor: None };
+    async fn read_pages(&mut self, mut scan: Scan) -> Result<Vec<Row>, String> {
         let mut rows = Vec::new();
-        let pages = async {
-            loop {
-                let page = self.client.scan(&scan).await.map_err(|error| error.to_string())?;
-                rows.extend(page.rows);
-                scan.cursor = page.cursor;
-                if scan.cursor.is_none() {
-                    return Ok(());
-                }
+        loop {
+            let page = self.client.scan(&scan).await.map_err(|error| error.to_string())?;
+            rows.extend(page.rows);
+
+            scan.cursor = page.cursor;
+            if scan.cursor.is_none() {
+                return Ok(rows);
             }
-        };
-        let ended = tokio::time::timeout(self.deadline, pages).await;
-        if let Err(error) = ended.unwrap_or_else(|_| Err("the scan timed out".to_owned())) {
-            return Answer { error: Some(error), ..Answer::default() };
         }
-        let is_ordered =
-            rows.is_sorted_by(|a, b| (slot_of(&a.key), &a.key) < (slot_of(&b.key), &b.key));
-        let is_valid = is_ordered && rows.iter().all(|row| row.key.starts_with(&scan.prefix));
-        let violation = "scans a key twice, out of order, or without the prefix";
-        rows.retain(|row| !row.key.starts_with(PRIVATE_PREFIX));
-        let row = |row: &Row| (key_name(&row.key), row.value.as_deref().map_or(-1, integer));
-        let (rows, violation) =
-            (Some(rows.iter().map(row).collect()), (!is_valid).then(|| violation.to_owned()));
-        Answer { rows, violation, ..Answer::default() }
     }
 }
 
@@ -179,8 +192,9 @@ impl Answer {
     /// Converts the outcome of an operation on a key.
     #[must_use]
     pub fn new(key: &[u8], outcome: Outcome<Reply>) -> Self {
-        let pair = |version: kv_core::Version| (version.epoch.0, version.offset.0);
-        let plain = Self { slot: slot_of(key).number().into(), ..Self::default() };
+        let pair = |version: Version| (version.epoch.0, version.offset.0);
+        let base = Self { slot: slot_of(key).number().into(), ..Self::default() };
+
         match outcome {
             Outcome::Ok(reply) => Self {
                 value: reply.value.as_deref().map(integer),
@@ -190,14 +204,14 @@ impl Answer {
                 token: Some(pair(reply.token)),
                 shard: Some(number(reply.shard)),
                 node: Some(reply.node.0),
-                ..plain
+                ..base
             },
             Outcome::Fail(ClientError::Mismatch(present)) => {
                 let error = Some("the key has another value".to_owned());
                 Self { error, ..Self::new(key, Outcome::Ok(*present)) }
             }
-            Outcome::Fail(why) => Self { error: Some(why.to_string()), ..plain },
-            Outcome::Info(why) => Self { error: Some(why.to_string()), is_unknown: true, ..plain },
+            Outcome::Fail(why) => Self { error: Some(why.to_string()), ..base },
+            Outcome::Info(why) => Self { error: Some(why.to_string()), is_unknown: true, ..base },
         }
     }
 }
