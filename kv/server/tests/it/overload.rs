@@ -62,6 +62,40 @@ async fn saturated_links_to_replicas_cause_no_election_and_no_unknown_outcome() 
     burst_succeeds_or_is_refused(&shard, 160).await;
 }
 
+/// Regression: the backlog was one queue, and refused most of the small writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn light_client_is_not_refused_beside_a_heavy_one() {
+    let (shard, [writer, replicas @ ..]) = start().await;
+    for replica in replicas {
+        shard.links[replica].limit(1_000_000);
+    }
+
+    let node = shard.nodes[writer].as_ref().unwrap().handle();
+    let write = async |port: u16, bytes: usize| {
+        let client = ClientAddress(Some(([127, 0, 0, 1], port).into()));
+        let set = Request::Set { key: "key".into(), value: vec![0; bytes].into() };
+        node.request_of(client, set, Duration::from_secs(8)).await.0
+    };
+    let heavy = join_all((0..100).map(async |_| {
+        loop {
+            let _ = write(1, VALUE_BYTES).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }));
+    let light = async {
+        for _ in 0..15 {
+            let outcome = write(2, 100).await;
+            assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+        }
+    };
+
+    tokio::select! {
+        biased;
+        _ = heavy => {}
+        () = light => {}
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn saturated_link_of_a_client_causes_no_unknown_outcome() {
     let (shard, [writer, ..]) = start().await;

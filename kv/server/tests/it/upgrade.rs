@@ -1,4 +1,4 @@
-//! Data directories and a backup that version 0.3 has written.
+//! Data directories and a backup that version 0.3 has written. Version 0.4 has the same formats.
 //!
 //! On each engine, a single node set `early` and `gone`, took a checkpoint, deleted `gone`, set
 //! `late`, and was killed.
@@ -36,8 +36,12 @@ fn data_directories_of_0_3_load() {
     let dir = unpack();
     for engine in ["memory", "redb", "sled"] {
         let address = free_addresses(1).remove(0);
-        let _node = Served::spawn(&dir.path().join(engine), &address, &["--engine", engine]).wait();
-        has_the_old_data(&address);
+
+        // The first start adds the digest, and the second one verifies it.
+        for _ in 0..2 {
+            let _node = Served::spawn(&dir.path().join(engine), &address, &[]).wait();
+            has_the_old_data(&address);
+        }
     }
 }
 

@@ -145,6 +145,16 @@ fn every_engine_survives_power_losses_while_slots_move() {
     }
 }
 
+/// The last step of `docs/plug-in.md`.
+#[test]
+#[ignore = "nightly, needs ZooKeeper"]
+fn engine_of_another_crate_survives_power_losses() {
+    let site = site();
+    site.install("kv-flat");
+    site.line("run engines.toml --system kv --set program=kv-flat --set engine=flat --seed 1")
+        .assert(0, &["in virtual time"]);
+}
+
 /// Regression: two members of etcd drew the same election timeouts, and never elected a leader.
 #[test]
 #[ignore = "needs virtual time"]

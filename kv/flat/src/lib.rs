@@ -23,7 +23,8 @@ struct Flat {
     state: RwLock<(Arc<Map>, u64)>,
 }
 
-fn open(
+/// Reads the file with this name.
+pub fn open(
     files: &Arc<dyn FileSystem>,
     name: &str,
     _: EngineConfig,
