@@ -30,7 +30,12 @@ services:
 
   cache:
     image: ${REDIS_IMAGE:-redis:7}
-    command: redis-server --appendonly yes --appendfsync always
+    # A power loss can leave zeros at the end of the log, with which Redis does not start.
+    command:
+      - sh
+      - -c
+      - for log in appendonlydir/*.incr.aof; do echo y | redis-check-aof --fix $$log; done;
+        exec redis-server --appendonly yes --appendfsync always
 
 volumes:
   db:

@@ -38,6 +38,8 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// RocksDB merges at most about 25 files of 64 MiB at a time.
 const COMPACTION_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
+/// Upper bound of the lines that RocksDB logs when it opens a database.
+const MESSAGES_BYTES_MAX: usize = 64 * 1024;
 
 struct RocksdbEngine {
     database: DB,
@@ -76,6 +78,13 @@ pub(super) fn open(
     options.set_max_log_file_size(file_bytes as usize);
     options.set_max_manifest_file_size(file_bytes as usize);
     options.set_manifest_preallocation_size(0);
+
+    // RocksDB 7 aborts the process if it cannot write its log of messages. So that gets only the
+    // lines of the start, for which there must be room.
+    options.set_log_level(rocksdb::LogLevel::Header);
+    let probe = dir.join("room");
+    let written = std::fs::write(&probe, vec![0; MESSAGES_BYTES_MAX]);
+    written.and(std::fs::remove_file(probe))?;
 
     Ok(Box::new(RocksdbEngine { database: DB::open(&options, dir)? }))
 }

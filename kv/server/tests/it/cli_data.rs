@@ -216,7 +216,7 @@ fn an_engine_of_another_name_or_build_is_refused() {
     assert!(text(&unknown.stderr).contains("the engines are: memory, redb, sled, rocksdb"));
 
     let line = dir.refuses_to_serve(&["--engine", "sled"]);
-    let both = ["start the node with `--engine redb`", "`kv data migrate --to sled "];
+    let both = ["holds engine redb", "`kv data migrate --to sled "];
     assert!(both.iter().all(|way| line.contains(way)), "{line}");
     assert_eq!(dir.files(), before);
 

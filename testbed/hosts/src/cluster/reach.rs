@@ -26,6 +26,9 @@ const NAMED_MAX: usize = 5;
 /// Where Python caches compiled modules, if it ignores the variable that forbids that.
 const PYTHON_CACHE: &str = "__pycache__";
 
+/// Where servers have their locks and process ids, which a real machine loses at each boot.
+const RUNTIME_STATE: &str = "/run";
+
 /// For each host whose disk a fault has hit, the files that this has missed, as programs see them.
 #[derive(Default)]
 pub(super) struct Missed(BTreeMap<Endpoint, BTreeSet<PathBuf>>);
@@ -147,7 +150,8 @@ fn sort_out<'a>(
     let mut names = Names::default();
     for file in files {
         let name = name_of(layout, host, file);
-        if name.iter().any(|part| part == PYTHON_CACHE) {
+        let is_runtime_state = layout.has_image(host) && file.starts_with(RUNTIME_STATE);
+        if is_runtime_state || name.iter().any(|part| part == PYTHON_CACHE) {
             continue;
         }
 
