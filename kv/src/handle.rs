@@ -272,7 +272,8 @@ impl NodeHandle {
     /// Returns the status report with a digest of all data. The digest is omitted if concurrent
     /// writes keep invalidating it. Reads all data, outside the driver.
     ///
-    /// If the node reaches the offset `at` soon, the report and the digest are those of that moment.
+    /// If the node reaches the offset `at` soon, the report and the digest are those of that
+    /// moment.
     pub async fn status_with_digest(&self, at: Option<Offset>) -> Option<Status> {
         let mut permit = self.digest.clone().acquire_owned().await.ok()?;
         for _ in 0..DIGEST_ATTEMPTS_MAX {

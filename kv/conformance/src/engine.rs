@@ -45,8 +45,13 @@ type Content = BTreeMap<Bytes, Bytes>;
 /// # Panics
 /// If the engine breaks the contract of [`Engine`].
 pub fn check(kind: EngineKind) {
-    if process::serve_parent(kind) {
-        return;
+    if let Some(task) = process::Task::of_this_process() {
+        match task.damage {
+            _ if task.engine != kind.name() => return,
+            Some(number) => damage::suffer(kind, &task.dir, number),
+            None => process::write_and_report(kind, &task.dir),
+        }
+        std::process::exit(0);
     }
 
     check_on(kind, &in_dir(temporary_dir().path()));

@@ -12,7 +12,8 @@
 //! removes the feedback from overload to timeouts to more work, which Bronson et al. describe in
 //! "Metastable Failures in Distributed Systems" (HotOS 2021).
 //!
-//! Each connection gets an equal share of the bytes, so that large writes do not crowd out small ones.
+//! Each connection gets an equal share of the bytes, so that large writes do not crowd out small
+//! ones.
 //!
 //! The engine is the last stage that can be too slow. A member is *stalled* while its memtable is
 //! full, and the backlog waits while the writer or its quorum is.

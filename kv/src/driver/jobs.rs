@@ -4,10 +4,12 @@
 //! checkpoint, a snapshot to offer, the loading of a fetched snapshot, or the freeing of space.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
-use crate::blocking::on_disk;
+use crate::blocking::blocking;
 use crate::data_dir::DirLock;
 use crate::fs::FileSystem;
 use crate::store::{Position, Replacement, StoreError, snapshot};
@@ -71,4 +73,26 @@ impl Jobs {
             let _ = done.send(result); // The driver may have ended.
         });
     }
+}
+
+/// Runs work on another thread, and measures it. The data directory stays locked meanwhile, even if
+/// the node ends.
+pub(super) async fn on_disk<T: Send + 'static>(
+    file_system: &Arc<dyn FileSystem>,
+    dir_lock: Arc<DirLock>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> (T, Duration) {
+    let file_system = Arc::clone(file_system);
+    let (result, took, simulated) = blocking(move || {
+        let started = Instant::now();
+        let result = work();
+        drop(dir_lock);
+        (result, started.elapsed(), file_system.take_read_time())
+    })
+    .await;
+
+    if !simulated.is_zero() {
+        tokio::time::sleep(simulated).await;
+    }
+    (result, took + simulated)
 }

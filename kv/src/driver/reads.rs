@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use super::Driver;
 use super::backlog::wait_max;
 use super::fair_queue::FairQueue;
-use crate::blocking::on_disk;
+use super::jobs::on_disk;
 use crate::engine::Engine;
 use crate::error::NodeError;
 use crate::store::{self, StoreError, StoredValue, View};

@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 
-use super::EngineKind;
 use crate::fs::FsError;
 
 #[derive(Debug, thiserror::Error)]
@@ -31,10 +30,10 @@ pub enum EngineError {
     )]
     Newer { file: String, format: u64, known: u64 },
     #[error("this program was built without the engine {engine}; build with --features {engine}")]
-    NotBuilt { engine: EngineKind },
+    NotBuilt { engine: &'static str },
     /// The engine does its own I/O, and the file system is not a directory of the operating system.
     #[error("the engine {engine} needs a real directory on disk; choose another engine")]
-    NeedsDir { engine: EngineKind },
+    NeedsDir { engine: &'static str },
     /// An error of the library behind an engine, whose cause is not known.
     #[error(
         "the engine failed: {0}; if its disk works and has space, its files are damaged, so copy \

@@ -124,12 +124,14 @@ impl EngineKind {
     ) -> Result<Box<dyn Engine>, EngineError> {
         let open = match self.layout {
             Layout::File(open) => return open(file_system, file, config),
-            Layout::Directory { open, .. } => open.ok_or(EngineError::NotBuilt { engine: self })?,
+            Layout::Directory { open, .. } => {
+                open.ok_or(EngineError::NotBuilt { engine: self.name })?
+            }
         };
 
         let dir = match file_system.real_dir(file) {
             Err(error) if error.kind() == ErrorKind::Unsupported => {
-                return Err(EngineError::NeedsDir { engine: self });
+                return Err(EngineError::NeedsDir { engine: self.name });
             }
             dir => dir.context("create the engine's directory")?,
         };

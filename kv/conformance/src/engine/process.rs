@@ -7,7 +7,7 @@
 
 use std::env;
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
@@ -17,7 +17,7 @@ use kv::engine::EngineKind;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::{check_recovery, damage, in_dir, open, temporary_dir, write_batches};
+use super::{check_recovery, in_dir, open, temporary_dir, write_batches};
 
 /// The variables: the engine's name, the task, and its directory.
 const ENGINE: &str = "KV_CONFORMANCE_ENGINE";
@@ -37,27 +37,34 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 
 const KILLS: usize = 20;
 
-/// Does the task of a child process, and exits. Returns whether this is a child that is meant for
-/// another engine of the same test.
-pub(super) fn serve_parent(kind: EngineKind) -> bool {
-    let (Ok(task), Ok(dir)) = (env::var(TASK), env::var(DIR)) else { return false };
-    if env::var(ENGINE).as_deref() != Ok(kind.name()) {
-        return true;
-    }
+/// The task of this process, if it is a child.
+pub(super) struct Task {
+    /// The name of the engine. One test may check several.
+    pub(super) engine: String,
+    pub(super) dir: PathBuf,
+    /// The number of a damage. Without one, it writes batches.
+    pub(super) damage: Option<u64>,
+}
 
-    match task.parse() {
-        Ok(number) => damage::suffer(kind, Path::new(&dir), number),
-        Err(_) => {
-            let written = open(kind, &in_dir(Path::new(&dir))).and_then(|engine| {
-                let acknowledge = |count| eprintln!("{ACKNOWLEDGED}{count}");
-                write_batches(engine.as_ref(), BATCHES_MAX, acknowledge)
-            });
-            if let Err(error) = written {
-                eprintln!("{FAILED}{error}");
-            }
-        }
+impl Task {
+    pub(super) fn of_this_process() -> Option<Self> {
+        Some(Self {
+            engine: env::var(ENGINE).ok()?,
+            dir: env::var_os(DIR)?.into(),
+            damage: env::var(TASK).ok()?.parse().ok(),
+        })
     }
-    process::exit(0)
+}
+
+/// Writes batches until that fails, and reports each.
+pub(super) fn write_and_report(kind: EngineKind, dir: &Path) {
+    let written = open(kind, &in_dir(dir)).and_then(|engine| {
+        let acknowledge = |count| eprintln!("{ACKNOWLEDGED}{count}");
+        write_batches(engine.as_ref(), BATCHES_MAX, acknowledge)
+    });
+    if let Err(error) = written {
+        eprintln!("{FAILED}{error}");
+    }
 }
 
 /// A running child. Dropping it kills it.

@@ -10,8 +10,8 @@
 //! from a system that stays broken, a **control** run interrupts the command at its requests, but
 //! has no faults. The tests that fail after that are not judged.
 //!
-//! But a server may also leak something whenever a client goes away. A restart cures that, and keeps
-//! a row. If it cures a test, either may be the cause, and the run is inconclusive.
+//! But a server may also leak something whenever a client goes away. A restart cures that, and
+//! keeps a row. If it cures a test, either may be the cause, and the run is inconclusive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
