@@ -21,7 +21,7 @@ impl Driver {
         mut writes: Vec<(RequestId, Operation)>,
     ) -> Result<(), NodeError> {
         let rows = self.rows_to_compare(&mut writes);
-        if rows.is_empty() && !writes.is_empty() {
+        if rows.is_empty() {
             return self.step(Input::Write(writes));
         }
 

@@ -47,7 +47,8 @@ fn result_of_init_is_cached_by_its_inputs() {
         let system = format!(
             "kinds.web.run = 'exec redis-server --save \"\"'\n\
              [services.db]\nrun = 'exec redis-server --protected-mode no --dir {{dir}}/data {flags}'\n\
-             ready.tcp = '{{ip}}:6379'\ninit = 'sh migrate.sh'"
+             ready.tcp = '{{ip}}:6379'\ninit = 'sh migrate.sh'\n\
+             [actions.poke]\ntitle = 'a poke'\nrun = 'echo {{seed}}'"
         );
         site.write("system.toml", &system);
     };

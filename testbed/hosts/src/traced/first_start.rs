@@ -89,9 +89,14 @@ impl Reuse {
     }
 }
 
+/// Whether the first start may depend on the seed. The actions and the client come after it.
 fn uses_seed(scenario: &Scenario) -> bool {
     let mut texts = scenario.topology().scopes().into_iter().flat_map(|scope| &scope.system.text);
-    texts.any(|text| text.contains("{seed}"))
+    texts.any(|text| {
+        let mut file = text.parse::<toml::Table>().unwrap_or_default();
+        file.retain(|key, _| !["actions", "client"].contains(&key));
+        file.to_string().contains("{seed}")
+    })
 }
 
 /// All that a first start depends on, besides its variables and the files that its programs use.
