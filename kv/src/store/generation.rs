@@ -18,9 +18,11 @@ use crate::fs::{Context as _, File, FileSystem, files};
 
 const POINTER: &str = "engine";
 const PREFIX: &str = "engine-";
-const FORMAT: u32 = 2;
-/// The format before 0.5, whose engines have no digest. Such a version would leave one outdated.
-const FORMAT_WITHOUT_DIGEST: u32 = 1;
+const FORMAT: u32 = 1;
+
+/// This file says that the engine has a digest. Versions before 0.5 leave the digest outdated, but
+/// they take this file for an old generation, and remove it. So a node can return to them.
+const HAS_DIGEST: &str = "engine-digest";
 
 /// One generation of engine files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,8 +130,8 @@ fn unreadable(file_system: &dyn FileSystem, why: serde_json::Error) -> StoreErro
 }
 
 fn expected_digest(file_system: &dyn FileSystem) -> Result<Digest, StoreError> {
-    let format = read_pointer(file_system)?.map(|pointer| pointer.format);
-    Ok(if format == Some(FORMAT_WITHOUT_DIGEST) { Digest::Missing } else { Digest::Required })
+    let has_digest = files::exists(file_system, HAS_DIGEST).context("list the data directory")?;
+    Ok(if has_digest { Digest::Required } else { Digest::Missing })
 }
 
 /// The position of a generation's engine, and its size on disk in bytes. The engine must not be
@@ -171,10 +173,15 @@ pub(super) async fn open_or_begin(
         engine
     };
 
-    // Any batch stores the digest. Only then may the file require one.
     if expected_digest(file_system.as_ref())? == Digest::Missing {
-        engine.write(Vec::new())?;
-        make_current(file_system, generation).await?;
+        // Any batch stores the digest. An empty engine needs none.
+        if found == Some(generation) {
+            engine.write(Vec::new())?;
+        }
+
+        let doing = "note that the engine has a digest";
+        file_system.open(HAS_DIGEST).context(doing)?;
+        file_system.sync_names().await.context(doing)?;
     }
 
     discard_others(file_system, generation)?;
@@ -225,7 +232,7 @@ pub async fn make_current(
 /// Fails if the file system fails.
 pub fn engine_files(file_system: &dyn FileSystem) -> Result<Vec<String>, StoreError> {
     let mut names = file_system.list("").context("list the data directory")?;
-    names.retain(|name| name.starts_with(PREFIX));
+    names.retain(|name| name.starts_with(PREFIX) && name != HAS_DIGEST);
     Ok(names)
 }
 

@@ -315,7 +315,7 @@ async fn a_dir_keeps_its_engine_until_it_is_migrated() {
         let store = open(&dir, kind).await;
         assert_eq!((digest_of(&store), store.applied()), (digest, applied));
         let files = dir.files.list("").unwrap();
-        let engines = files.iter().filter(|name| name.starts_with("engine-"));
+        let engines = files.iter().filter(|name| name.starts_with("engine-0"));
         assert_eq!(engines.count(), 1, "{files:?}");
     }
 }
@@ -326,7 +326,7 @@ async fn malformed_or_newer_pointer_is_refused() {
         ("", "unreadable"),
         ("{", "unreadable"),
         (r#"{"format": 1, "engine": "rocks", "generation": 1}"#, "rocks"),
-        (r#"{"format": 3, "what": 7}"#, "format 3"),
+        (r#"{"format": 2, "what": 7}"#, "format 2"),
     ] {
         let dir = dir(EngineKind::MEMORY);
         let file = dir.files.open("engine").unwrap();
@@ -409,7 +409,7 @@ async fn store_continues_after_installing_a_snapshot() {
     let store = open(&behind, EngineKind::REDB).await;
     assert_eq!(store.applied().version.offset, Offset(200), "durable at once");
     let files = behind.files.list("").unwrap();
-    let engines = files.iter().filter(|name| name.starts_with("engine-"));
+    let engines = files.iter().filter(|name| name.starts_with("engine-0"));
     assert_eq!(engines.count(), 1, "the old one is gone: {files:?}");
 }
 

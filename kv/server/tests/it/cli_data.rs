@@ -172,7 +172,7 @@ fn engine_migration_keeps_all_data() {
 
         let engines = std::fs::read_dir(dir.node()).unwrap();
         let names = engines.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        assert_eq!(names.filter(|name| name.starts_with("engine-")).count(), 1);
+        assert_eq!(names.filter(|name| name.starts_with("engine-0")).count(), 1);
         dir.holds_everything();
     }
 

@@ -371,3 +371,26 @@ fn worker_that_gives_up_with_success_is_no_job() {
     site.line("run kill.toml -s compose.yaml --seed 1")
         .assert(1, &["keeps running without faults"]);
 }
+
+#[test]
+#[ignore = "long, needs images"]
+fn upgrade_replaces_the_image_and_keeps_the_volume() {
+    let site = site(&["redis", "shell"]);
+    let system = r#"
+parameters.name = "shell"
+client = { builtin = "redis", address = "{ip}:6379" }
+
+[kinds.db]
+image = "splitbrain-test/{name}"
+container.volumes = ["data:/data"]
+container.command = ["sh", "-c", """
+  if test -e /usr/local/bin/redis-entrypoint.sh; then echo the new image; fi
+  exec redis-server --protected-mode no --dir /data --appendonly yes"""]
+"#;
+    site.write("system.toml", system);
+    site.line(
+        "replay rolling-upgrade -s system.toml --upgrade name=redis -w set --seed 1 --report",
+    )
+    .assert(0, &[]);
+    site.shell("grep -r 'the new image' runs --include '*.jsonl'").assert(0, &[]);
+}

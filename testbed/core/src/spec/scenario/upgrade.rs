@@ -113,13 +113,18 @@ impl Upgrade<'_> {
         self.commands(host).into_iter().map(|command| fill_in(scope, command, changed)).collect()
     }
 
-    /// Whether this value of a parameter gives a host other commands or files.
+    /// Whether this value of a parameter gives a host other commands, other files or another image.
     fn affects(&self, host: Endpoint, name: &str, value: &toml::Value) -> bool {
         let scope = self.topology.scope_of(host);
         let changed = Parameters::from([(name.to_owned(), value.clone())]);
 
         let files = self.topology.files_of(host).map(|(_, file)| file);
-        let mut texts = self.commands(host).into_iter().chain(files);
+        let section = self.topology.section_of(host);
+        let of_image = section
+            .into_iter()
+            .flat_map(|part| part.image.iter().chain(part.container().templates()));
+
+        let mut texts = self.commands(host).into_iter().chain(files).chain(of_image);
         texts.any(|text| fill_in(scope, text, &changed) != fill_in(scope, text, &Parameters::new()))
     }
 

@@ -52,7 +52,7 @@ pub struct ContainerSection {
 
 impl ContainerSection {
     /// All its texts with placeholders.
-    pub(super) fn templates(&self) -> impl Iterator<Item = &Template> {
+    pub(crate) fn templates(&self) -> impl Iterator<Item = &Template> {
         let lists = [&self.entrypoint, &self.command, &self.healthcheck];
         lists.into_iter().flatten().flatten().chain(self.environment.values())
     }
