@@ -88,9 +88,10 @@ fn open(kind: EngineKind, dir: &Arc<dyn FileSystem>) -> Result<Arc<dyn Engine>, 
 /// The batch with this number. It adds, replaces and removes pairs, a few of them large.
 fn batch(number: u64) -> Vec<Change> {
     let mut rng = StdRng::seed_from_u64(number);
+    let large_count = if number % 8 == 4 { 16 } else { 1 };
     let change = |index| {
         let key = Bytes::copy_from_slice(&rng.random_range(0..KEYS).to_be_bytes());
-        let bytes = if index == 0 { 40_000 } else { rng.random_range(0..600) };
+        let bytes = if index < large_count { 40_000 } else { rng.random_range(0..600) };
         let value = Bytes::from(rng.random::<[u8; 8]>().repeat(bytes / 8));
         Change { key, value: rng.random_bool(0.85).then_some(value) }
     };

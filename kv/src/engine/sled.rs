@@ -1,8 +1,8 @@
 //! sled: a log-structured tree with its own threads, in its own directory.
 //!
-//! A batch of sled is atomic on disk. It is not atomic for readers: a scan reads pair by pair, and
-//! may see only the later part of a batch. So our own lock covers both operations. The flush runs
-//! outside of the lock.
+//! A batch of sled is atomic on disk, but blocks all readers, and a large one does so for seconds.
+//! So a large batch is first saved in a file of ours, and then applied in pieces. After a crash it
+//! is applied again. Readers see the whole batch from the start, as a layer above the tree.
 //!
 //! The flush of sled 0.34 does not survive a power loss. It never syncs the files of large pages,
 //! its blobs, and on Linux it writes its log with `sync_file_range`, which flushes neither metadata
@@ -15,6 +15,7 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -23,7 +24,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, changes};
 use crate::fs::DiskSpace;
 
 /// Timeout for the end of an earlier instance's threads.
@@ -42,11 +43,17 @@ const PADDING_BYTES: usize = SEGMENT_BYTES / 8;
 const LOG: &str = "db";
 const CONFIG: &str = "conf";
 const BLOBS: &str = "blobs";
+/// The batch that is being applied in pieces, with its checksum, and its name until it is durable.
+const SAVED: &str = "batch";
+const SAVING: &str = "batch.new";
+
+/// Size in bytes from which a piece of a batch is complete.
+const PIECE_BYTES: usize = 256 * 1024;
 
 struct SledEngine {
     database: Db,
-    /// Held by readers, and by the writer while it changes the tree.
-    batch: RwLock<()>,
+    /// The batch that is being applied, in the order of its keys. Readers hold the lock.
+    pending: RwLock<Arc<[Change]>>,
     dir: PathBuf,
     /// The blobs before this position are durable.
     synced_blobs: AtomicU64,
@@ -66,7 +73,7 @@ pub(super) fn open(
 
     let engine = SledEngine {
         database: open_when_closed(&sled_config)?,
-        batch: RwLock::new(()),
+        pending: RwLock::default(),
         dir: dir.to_owned(),
         synced_blobs: AtomicU64::new(0),
     };
@@ -74,6 +81,10 @@ pub(super) fn open(
     // After a kill, sled may have recovered a batch that is not durable yet.
     engine.make_durable()?;
     sync(&dir.join(CONFIG)).and_then(|()| sync(dir))?;
+
+    if let Some(batch) = engine.saved_batch()? {
+        engine.apply(&pieces(&batch))?;
+    }
     Ok(Box::new(engine))
 }
 
@@ -84,6 +95,63 @@ impl From<sled::Error> for EngineError {
 }
 
 impl SledEngine {
+    /// Makes a batch durable outside of the tree.
+    fn save_batch(&self, batch: &[Change]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for Change { key, value } in batch {
+            changes::encode(key, value.as_ref(), &mut bytes);
+        }
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+
+        fs::write(self.dir.join(SAVING), bytes)?;
+        sync(&self.dir.join(SAVING))?;
+        fs::rename(self.dir.join(SAVING), self.dir.join(SAVED))?;
+        sync(&self.dir)
+    }
+
+    /// The batch that a crash has interrupted, if there is one.
+    fn saved_batch(&self) -> Result<Option<Vec<Change>>, EngineError> {
+        let _ = fs::remove_file(self.dir.join(SAVING)); // It is there only after a crash.
+        let bytes = match fs::read(self.dir.join(SAVED)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => Bytes::from(bytes?),
+        };
+
+        let intact = bytes.split_last_chunk().and_then(|(content, checksum)| {
+            let is_intact = crc32fast::hash(content) == u32::from_le_bytes(*checksum);
+            changes::decode(bytes.slice_ref(content)).filter(|_| is_intact)
+        });
+        intact.map(Some).ok_or_else(|| EngineError::damaged(SAVED, "its checksum is wrong"))
+    }
+
+    /// Changes the tree durably, and removes the saved batch if there were several pieces.
+    fn apply(&self, pieces: &[&[Change]]) -> Result<(), EngineError> {
+        for piece in pieces {
+            let mut batch = Batch::default();
+            for Change { key, value } in *piece {
+                match value {
+                    Some(value) => batch.insert(&key[..], &value[..]),
+                    None => batch.remove(&key[..]),
+                }
+            }
+            self.database.apply_batch(batch)?;
+        }
+
+        let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
+        self.make_durable()?;
+
+        // If this file came back, it would undo later batches.
+        if pieces.len() > 1 {
+            fs::remove_file(self.dir.join(SAVED))?;
+            sync(&self.dir)?;
+        }
+
+        if self.synced_blobs.load(Ordering::Relaxed) > blobs_before {
+            self.release_blobs()?;
+        }
+        Ok(())
+    }
+
     /// Syncs the blobs, flushes, and syncs the log. The blobs go first: the flush completes the
     /// batch that refers to them, and removes the blobs that they replace.
     fn make_durable(&self) -> Result<(), sled::Error> {
@@ -134,6 +202,20 @@ impl SledEngine {
     }
 }
 
+/// Splits a batch into pieces of about [`PIECE_BYTES`].
+fn pieces(batch: &[Change]) -> Vec<&[Change]> {
+    let mut bytes = 0;
+    let ends_piece = |change: &Change| {
+        bytes += changes::encoded_len(&change.key, change.value.as_ref());
+        let is_full = bytes >= PIECE_BYTES;
+        if is_full {
+            bytes = 0;
+        }
+        is_full
+    };
+    batch.split_inclusive(ends_piece).collect()
+}
+
 fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
@@ -163,40 +245,52 @@ fn open_when_closed(config: &Config) -> Result<Db, sled::Error> {
 
 impl Engine for SledEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let pending = self.pending.read();
+        if let Ok(index) = pending.binary_search_by(|change| change.key[..].cmp(key)) {
+            return Ok(pending[index].value.clone());
+        }
+
         let value = self.database.get(key)?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(&self, keys: Range<&[u8]>, bytes_max: usize) -> Result<Vec<Pair>, EngineError> {
-        let _batch = self.batch.read();
+        let pending = self.pending.read();
+        let position = |key: &[u8]| pending.partition_point(|change| change.key < key);
+        let mut newer = pending[position(keys.start)..position(keys.end)].iter().peekable();
+
         let mut page = Page::new(bytes_max);
+        let mut take = |key: &[u8], value: Option<&[u8]>| value.is_none_or(|it| page.take(key, it));
+
+        // Both are sorted, so one pass merges them.
         for pair in self.database.range(keys) {
             let (key, value) = pair?;
-            if !page.take(&key, &value) {
-                break;
+            let mut is_replaced = false;
+            while let Some(change) = newer.next_if(|change| change.key <= key[..]) {
+                is_replaced = change.key == key[..];
+                if !take(&change.key, change.value.as_deref()) {
+                    return Ok(page.pairs);
+                }
+            }
+            if !is_replaced && !take(&key, Some(&value)) {
+                return Ok(page.pairs);
             }
         }
+
+        newer.all(|change| take(&change.key, change.value.as_deref()));
         Ok(page.pairs)
     }
 
     fn write(&self, changes: Vec<Change>) -> Result<(), EngineError> {
-        let mut batch = Batch::default();
-        for Change { key, value } in changes {
-            match value {
-                Some(value) => batch.insert(&key[..], &value[..]),
-                None => batch.remove(&key[..]),
-            }
+        let batch = Arc::<[Change]>::from(changes);
+        let pieces = pieces(&batch);
+        if pieces.len() > 1 {
+            self.save_batch(&batch)?;
         }
 
-        let exclusive = self.batch.write();
-        self.database.apply_batch(batch)?;
-        drop(exclusive);
-
-        let blobs_before = self.synced_blobs.load(Ordering::Relaxed);
-        self.make_durable()?;
-        if self.synced_blobs.load(Ordering::Relaxed) > blobs_before {
-            self.release_blobs()?;
-        }
+        *self.pending.write() = Arc::clone(&batch);
+        self.apply(&pieces)?;
+        *self.pending.write() = Arc::default();
         Ok(())
     }
 
@@ -205,9 +299,10 @@ impl Engine for SledEngine {
     }
 
     /// sled copies a page when it merges its changes and when it splits it, and frees the copies
-    /// only after the batch. In a large engine they fit into `rewrite_bytes`.
+    /// only after the batch. The batch itself is saved, too. In a large engine all that fits into
+    /// `rewrite_bytes`.
     fn copied_bytes(&self, engine_bytes: u64, _: u64, batch_bytes: u64) -> u64 {
-        (2 * batch_bytes).saturating_sub(engine_bytes)
+        (3 * batch_bytes).saturating_sub(engine_bytes)
     }
 
     fn abandon(self: Box<Self>) {

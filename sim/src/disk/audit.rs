@@ -56,7 +56,7 @@ impl SimDisk {
             let kept: BTreeSet<&str> = files
                 .iter()
                 .filter_map(|(name, _)| name.split('.').next())
-                .filter(|stem| stem.starts_with(kind) && *stem != kind)
+                .filter(|stem| stem.starts_with(kind) && stem.contains(char::is_numeric))
                 .collect();
             if kept.len() > max {
                 return Err(DiskViolation::OldFiles(kept.into_iter().map(str::to_owned).collect()));
