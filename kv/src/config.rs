@@ -91,7 +91,8 @@ pub struct Timing {
     /// Whether the writer serves `lease` reads under its lease (R16). If not, they are `quorum`
     /// reads.
     pub lease_reads: bool,
-    /// Heartbeat interval of an idle writer, which sends empty `Prepare`s (R7). Default: 75 ms.
+    /// Interval of a writer's heartbeats, which are empty `Prepare`s (R7). It is longer while the
+    /// shard is at rest. Default: 75 ms.
     pub heartbeat_interval: Duration,
     /// How long a write may wait for Q voters before the writer rolls it back (R9). Keep it shorter
     /// than the clients' timeout. A writer whose commits keep taking about this long counts as slow

@@ -15,6 +15,7 @@ mod copies;
 mod elections;
 mod fair_queue;
 mod health;
+mod heartbeats;
 mod imports;
 mod jobs;
 mod outbox;
@@ -140,6 +141,8 @@ pub(crate) struct Driver {
     reclaims: Reclaims,
     /// Time of the last message of each other member.
     heard_at: BTreeMap<NodeId, Instant>,
+    /// Time of this writer's last heartbeat.
+    last_heartbeat: Option<Instant>,
     /// Start of the last checkpoint of this process.
     last_checkpoint: Option<Instant>,
     /// Size of the engine's files after the last checkpoint. It is cached because reading it may
@@ -201,6 +204,7 @@ impl Driver {
             shortages: Shortages::default(),
             reclaims: Reclaims::default(),
             heard_at: BTreeMap::new(),
+            last_heartbeat: None,
             last_checkpoint: None,
             engine_bytes: store.engine().bytes_on_disk().unwrap_or_default(),
             rng: StdRng::seed_from_u64(environment.seed),
@@ -300,6 +304,7 @@ impl Driver {
         self.request_copies();
         self.request_chunk();
         self.start_readers();
+        self.wake_heartbeats();
         self.start_next_job()?;
 
         // Nothing here should read the engine. If something does, the simulator shows the effect.
@@ -618,7 +623,7 @@ impl Driver {
     fn perform_set_timer(&mut self, timer: Timer) {
         let timing = &self.config.timing;
         let duration = match timer {
-            Timer::Heartbeat => timing.heartbeat_interval,
+            Timer::Heartbeat => self.next_heartbeat_interval(),
             Timer::Release => timing.quorum_timeout,
             Timer::Rollback => timing.commit_timeout,
             Timer::Election => timing.election_timeout,

@@ -31,10 +31,12 @@ use crate::data_dir;
 use crate::environment::Environment;
 use crate::error::Mismatch;
 
-/// Polls of the own shard per session timeout. They back up the watches, which report every change.
+/// Polls per session timeout, at which unfinished work is tried again.
 const POLLS_PER_TIMEOUT: u32 = 2;
-/// Number of polls between two reads of all other data.
-const POLLS_PER_FULL_READING: u32 = 16;
+/// Number of polls between two reads of the own shard, and of all other data. They only back up the
+/// watches, which report every change.
+const POLLS_PER_OWN_READING: u32 = 8;
+const POLLS_PER_FULL_READING: u32 = 128;
 /// A failed call is retried after the session timeout divided by this.
 const RETRIES_PER_TIMEOUT: u32 = 8;
 
@@ -661,7 +663,7 @@ impl<'a> SessionLoop<'a> {
         self.poll_count += 1;
         if self.poll_count.is_multiple_of(POLLS_PER_FULL_READING) {
             self.cache.invalidate_all();
-        } else {
+        } else if self.poll_count.is_multiple_of(POLLS_PER_OWN_READING) {
             self.cache.invalidate_own();
         }
 
