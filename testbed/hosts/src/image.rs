@@ -27,7 +27,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use oci_spec::image::{Arch, Config, Os};
 use parking_lot::Mutex;
@@ -68,7 +68,7 @@ pub(crate) struct Image {
 impl Image {
     /// The image of a name, or of a path from `dir`. It is fetched and unpacked if that is still
     /// necessary. Within one process, a name always stands for the same image.
-    #[expect(clippy::disallowed_methods, reason = "the cache is cleaned by real time")]
+    #[expect(clippy::disallowed_types, reason = "the cache is cleaned by real time")]
     pub(crate) fn find(name: &str, dir: &Path) -> Result<Arc<Self>, Arc<ImageError>> {
         type Found = Result<Arc<Image>, Arc<ImageError>>;
         static KNOWN: Mutex<BTreeMap<(String, PathBuf), Found>> = Mutex::new(BTreeMap::new());
@@ -76,7 +76,8 @@ impl Image {
         let load = || Self::load(name, dir).map(Arc::new).map_err(Arc::new);
         let image = KNOWN.lock().entry((name.into(), dir.into())).or_insert_with(load).clone()?;
 
-        let _ = File::open(&image.dir).and_then(|dir| dir.set_modified(SystemTime::now()));
+        let now = std::time::SystemTime::now();
+        let _ = File::open(&image.dir).and_then(|dir| dir.set_modified(now));
         Ok(image)
     }
 

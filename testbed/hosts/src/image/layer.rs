@@ -9,7 +9,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use root::{Owner, Owners};
 use tar::EntryType;
@@ -100,8 +100,8 @@ impl Tree {
                 file.set_permissions(mode(OF_FILE, 0o400)?)?;
 
                 // Caches of compiled code depend on this time.
-                let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?));
-                file.set_modified(time.unwrap_or(SystemTime::UNIX_EPOCH))?;
+                let time = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?));
+                file.set_modified(time.unwrap_or(UNIX_EPOCH))?;
             }
             EntryType::Symlink => symlink(target, &real)?,
             EntryType::Link => {
