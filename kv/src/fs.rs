@@ -138,7 +138,8 @@ pub trait File: Send + Sync {
     fn discard(&self, range: Range<u64>) -> io::Result<()> {
         self.write_at(range.start, &vec![0; (range.end - range.start) as usize])
     }
-    /// Makes all earlier writes durable.
+    /// Makes all earlier writes durable. It may fail if the file no longer has the name by which it
+    /// was opened.
     async fn sync(&self) -> io::Result<()>;
     /// Like [`sync`](Self::sync), but blocks the calling thread.
     fn sync_now(&self) -> io::Result<()>;

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::io::{ErrorKind, Write as _};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use kv::credentials::error_chain;
@@ -67,6 +68,9 @@ struct Arguments {
 /// A node uses one thread on a machine with up to this many cores. Threads that pass each request
 /// to one another cost more than they gain there.
 const ONE_THREAD_CORES: usize = 4;
+
+/// Time for which an idle thread is kept: a year.
+const KEEP_THREADS_FOR: Duration = Duration::from_hours(365 * 24);
 
 impl Arguments {
     /// Number of runtime threads for the command. Fsyncs and checkpoints run on separate threads.
@@ -151,6 +155,8 @@ pub fn main(engines: &[EngineKind]) -> ExitCode {
     let threads = arguments.threads();
     let mut builder =
         if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    // A node keeps its threads for the disk, since the system may have none when it needs one again.
+    builder.thread_keep_alive(KEEP_THREADS_FOR);
     match builder.worker_threads(threads).enable_all().build() {
         Ok(runtime) => runtime.block_on(run(arguments)),
         Err(error) => {
@@ -261,9 +267,10 @@ fn write_stdout(data: impl AsRef<[u8]>) -> bool {
 
 /// Prints an error and, if there is one, a hint.
 fn print_error(error: &str, hint: Option<&str>) {
-    eprintln!("error: {error}");
+    // If nobody reads stderr any more, the exit code must still be the right one.
+    let _ = writeln!(std::io::stderr(), "error: {error}");
     if let Some(hint) = hint {
-        eprintln!("hint: {hint}");
+        let _ = writeln!(std::io::stderr(), "hint: {hint}");
     }
 }
 

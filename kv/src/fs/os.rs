@@ -111,6 +111,20 @@ fn make_private(path: &Path) -> io::Result<bool> {
     Ok(was_open)
 }
 
+/// The numbers of a device, and of a file on it.
+type Inode = (u64, u64);
+
+fn inode_at(path: &Path) -> io::Result<Inode> {
+    fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()))
+}
+
+/// The error for a file that no restart would find. The kernel syncs it without complaint.
+fn vanished() -> io::Error {
+    let why = "it was deleted or moved while the node was running; put it back, or let the shard \
+               repair the node at its next start";
+    io::Error::new(io::ErrorKind::NotFound, why)
+}
+
 /// Prefixes an error with the path that it concerns.
 fn at(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
@@ -140,7 +154,8 @@ impl FileSystem for OsFileSystem {
         }
 
         let handle = Arc::new(open_file(&path)?);
-        Ok(Arc::new(OsFile { path, handle }))
+        let inode = inode_at(&path).map_err(|error| at(&path, &error))?;
+        Ok(Arc::new(OsFile { path: path.into(), inode, handle }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -229,7 +244,9 @@ impl FileSystem for OsFileSystem {
 
 #[derive(Debug)]
 struct OsFile {
-    path: PathBuf,
+    /// The path at which it was opened, and what was there then.
+    path: Arc<Path>,
+    inode: Inode,
     handle: Arc<fs::File>,
 }
 
@@ -282,21 +299,24 @@ impl File for OsFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        let handle = Arc::clone(&self.handle);
-        // `sync_data` also syncs the length, and omits only the timestamps.
-        let synced = blocking(move || handle.sync_data().and_then(|()| handle.metadata())).await;
+        let (handle, path, inode) = (Arc::clone(&self.handle), Arc::clone(&self.path), self.inode);
+        let synced = blocking(move || {
+            // This also syncs the length, and omits only the timestamps.
+            handle.sync_data()?;
 
-        // The kernel syncs a deleted file without complaint, but no restart would find it.
-        if self.with_path(synced)?.nlink() == 0 {
-            let why = "it was deleted while the node was running; start the node again, and its \
-                       shard repairs it";
-            return self.with_path(Err(io::Error::new(io::ErrorKind::NotFound, why)));
-        }
-        Ok(())
+            match inode_at(&path) {
+                Ok(found) if found == inode => Ok(()),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => Err(vanished()),
+            }
+        });
+        self.with_path(synced.await)
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        self.with_path(self.handle.sync_data())
+        // An engine renames its file while it is open, so the path says nothing.
+        let file = self.with_path(self.handle.sync_data().and_then(|()| self.handle.metadata()))?;
+        self.with_path(if file.nlink() == 0 { Err(vanished()) } else { Ok(()) })
     }
 }
 

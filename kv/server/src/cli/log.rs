@@ -4,7 +4,7 @@
 //! Every line is an event with fields, as text or as JSON. No line contains keys, values or
 //! secrets.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tracing::field::display;
 use tracing::{Level, event, info, trace, warn};
-use tracing_appender::non_blocking::WorkerGuard;
+use tracing_appender::non_blocking::{NonBlocking, WorkerGuard};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -43,31 +43,45 @@ pub(super) fn parse_filter(text: &str) -> Option<Targets> {
     text.parse().ok().filter(|_| text.split(',').all(is_valid))
 }
 
-/// Starts the log, which ends when the guard is dropped. `RUST_LOG` overrides the config.
-///
-/// A node does not wait for the reader of its log. Lines that do not fit into the queue are
-/// dropped.
-pub(super) fn start(filter: Targets, format: LogFormat) -> WorkerGuard {
+/// The log. A node does not wait for its reader: lines that do not fit into the queue, or that cannot
+/// be written, are dropped.
+pub(super) struct Log {
+    stderr: NonBlocking,
+    /// Waits a moment for the last lines when it is dropped.
+    _guard: WorkerGuard,
+}
+
+impl Log {
+    /// Adds a line for a person, whatever the level and the format are.
+    pub(super) fn say(&self, line: &str) {
+        let _ = self.stderr.clone().write_all(format!("{line}\n").as_bytes());
+    }
+}
+
+/// Starts the log, which ends when the result is dropped. `RUST_LOG` overrides the config.
+pub(super) fn start(filter: Targets, format: LogFormat) -> Log {
+    let (stderr, guard) = tracing_appender::non_blocking(std::io::stderr());
+    let log = Log { stderr, _guard: guard };
+
     let filter = match std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()) {
         None => filter,
         Some(text) => parse_filter(&text).unwrap_or_else(|| {
-            eprintln!("warning: RUST_LOG is not a list of LEVEL or MODULE=LEVEL; using log.level");
+            log.say("warning: RUST_LOG is not a list of LEVEL or MODULE=LEVEL; using log.level");
             filter
         }),
     };
 
-    let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let lines = tracing_subscriber::fmt()
         .with_max_level(LevelFilter::TRACE)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(writer);
+        .with_writer(log.stderr.clone());
 
     // A process has only one subscriber. A second start, as in a test, keeps the first one.
     let _ = match format {
         LogFormat::Human => lines.with_target(false).finish().with(filter).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).finish().with(filter).try_init(),
     };
-    guard
+    log
 }
 
 /// Logs the events of a node, and passes them on.

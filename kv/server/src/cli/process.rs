@@ -1,13 +1,16 @@
 //! Process setup of a node: the limit on open files, file permissions, and a bounded shutdown.
 
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
 use kv::fs::FileSystem as _;
 use rustix::fs::Mode;
-use rustix::process::{
-    Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit, umask,
-};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use signal_hook::low_level::exit;
+use tokio::sync::watch;
 use tracing::warn;
 
 use super::environment::open;
@@ -41,17 +44,46 @@ pub(super) fn prepare(limits: &Limits) {
     }
 }
 
-/// Ends the process some time after Ctrl-C or SIGTERM, even if a disk or a pipe blocks the threads
-/// that should do so. That is a crash, which loses no acknowledged write.
-#[allow(clippy::disallowed_methods, reason = "this thread does nothing else")]
-pub(super) fn bound_shutdown() -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    std::thread::Builder::new().name("shutdown".to_owned()).spawn(move || {
-        runtime.block_on(super::shutdown_requested());
+/// Ctrl-C and SIGTERM, which end the process even if a disk or a pipe blocks the threads that
+/// should do so. That is a crash, which loses no acknowledged write.
+pub(super) struct StopRequests(watch::Sender<()>);
+
+impl StopRequests {
+    /// Starts the thread that receives the signals.
+    pub(super) fn watch() -> io::Result<Self> {
+        let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        let requests = watch::Sender::new(());
+        let sender = requests.clone();
+
+        std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+            for (earlier, signal) in signals.forever().enumerate() {
+                // A node that is starting or has failed has nothing to hand over. The default
+                // action would not do: the first process of a container ignores it.
+                if earlier > 0 || sender.send(()).is_err() {
+                    exit(128 + signal);
+                }
+                bound_shutdown();
+            }
+        })?;
+        Ok(Self(requests))
+    }
+
+    /// Gets the next request. While there is no receiver, a request ends the process at once.
+    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
+        self.0.subscribe()
+    }
+}
+
+/// Ends the process with exit code 1, unless it has ended within [`SHUTDOWN_MAX`].
+#[allow(clippy::disallowed_methods, reason = "the thread does nothing else")]
+pub(super) fn bound_shutdown() {
+    let waiting = std::thread::Builder::new().spawn(|| {
         std::thread::sleep(SHUTDOWN_MAX);
-        let _ = kill_process(getpid(), Signal::KILL);
-    })?;
-    Ok(())
+        exit(1);
+    });
+    if waiting.is_err() {
+        exit(1);
+    }
 }
 
 /// Removes the access of other users to a data directory. A directory with other files in it is

@@ -35,7 +35,9 @@ use super::cluster_flags::ClusterFlags;
 use super::config::{CheckedConfig, ConfigFile, CoordinationKind};
 use super::environment::{Service, environment_for_serve};
 use super::events::{EventFile, MessageFile};
-use super::{Exit, engines, log, print, process, shutdown_requested, usage};
+use super::log::{self, Log};
+use super::process::{self, StopRequests};
+use super::{Exit, engines, print, usage};
 
 /// Time that a node waits during a graceful shutdown for another one to take over the writer role.
 /// With a quorum this takes about 0.3 s. No accepted write waits longer than the rollback timeout,
@@ -175,7 +177,6 @@ impl Serve {
             return Ok(Exit::Done);
         }
 
-        let _log = log::start(checked.log.clone(), config.log.format);
         let process = Process::new(config, checked, hangups)?;
         loop {
             match process.run().await {
@@ -183,7 +184,10 @@ impl Serve {
                     "an operator has accepted the loss of this disk's data; moving it aside and \
                      restarting empty"
                 ),
-                result => return result,
+                result => {
+                    process::bound_shutdown();
+                    return result;
+                }
             }
         }
     }
@@ -264,12 +268,17 @@ struct Process {
     access: Credentials,
     events: Arc<dyn Events>,
     messages: Option<Arc<MessageFile>>,
+    stop_requests: StopRequests,
+    log: Arc<Log>,
 }
 
 impl Process {
-    /// Loads the credentials, and opens the coordination service and the files for recording.
+    /// Starts the log, loads the credentials, and opens the coordination service and the files for
+    /// recording.
     fn new(config: ConfigFile, checked: CheckedConfig, hangups: Signal) -> anyhow::Result<Self> {
-        let CheckedConfig { data, node, zookeeper, .. } = checked;
+        let CheckedConfig { data, node, zookeeper, log: filter, .. } = checked;
+        let stop_requests = StopRequests::watch().context("cannot wait for signals")?;
+        let log = Arc::new(log::start(filter, config.log.format));
         process::prepare(&config.limits);
 
         let needs_private_records = config.needs_private_records();
@@ -277,7 +286,7 @@ impl Process {
         let is_alone = zookeeper.is_none();
         let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
         for warning in &loaded.warnings {
-            eprintln!("warning: {warning}");
+            log.say(&format!("warning: {warning}"));
         }
         tokio::spawn(loaded.reloader.run(hangups));
         let access = from_source(loaded.access, config.node.source_address);
@@ -317,12 +326,14 @@ impl Process {
             service,
             events,
             messages: messages.map(Arc::new),
+            stop_requests,
+            log,
         })
     }
 
     /// Runs a node from its start to its end.
     async fn run(&self) -> anyhow::Result<Exit> {
-        let Self { config, service, .. } = self;
+        let Self { config, service, log, .. } = self;
         let id = config.id;
 
         let mut node =
@@ -330,8 +341,8 @@ impl Process {
         tokio::spawn(log::follow_agent(id, node.agent_state()));
         tokio::spawn(log::follow_driver(node.handle().clone()));
         let http = self.start_http(&node).await?;
+        let mut stop_requested = self.stop_requests.subscribe();
         self.print_addresses(http.as_ref());
-        process::bound_shutdown().context("cannot start a thread")?;
 
         // This task ends with the node's agent. It does not report the end of the node.
         if let Some(servers) = self.zookeeper.clone() {
@@ -351,11 +362,10 @@ impl Process {
                 }
             },
             broken = service.broken() => Err(broken.into()),
-            () = shutdown_requested() => {
-                eprintln!("{id} is shutting down; press Ctrl-C again to stop now");
+            _ = stop_requested.changed() => {
+                log.say(&format!("{id} is shutting down; press Ctrl-C again to stop now"));
                 tokio::select! {
                     biased;
-                    () = shutdown_requested() => print(&format!("{id} is stopping immediately")),
                     result = node.stop(STEP_DOWN_TIMEOUT) => {
                         let result = result?;
                         if let Some(http) = http {
@@ -402,13 +412,17 @@ impl Process {
     fn print_addresses(&self, http: Option<&HttpServer>) {
         let id = self.config.id;
         let address = &self.config.advertise;
-        print(&format!("{id} serves on {address}, with its data in {}", self.data.display()));
-        if let Some(http) = http {
-            print(&format!("{id} serves HTTP on {}", http.address()));
-        }
+        let data = self.data.display();
+        let mut lines = vec![format!("{id} serves on {address}, with its data in {data}")];
+        lines.extend(http.map(|http| format!("{id} serves HTTP on {}", http.address())));
+        let command = format!("kv set greeting hello --node {address}{}", self.client_flags);
 
-        let credentials = &self.client_flags;
-        eprintln!("try `kv set greeting hello --node {address}{credentials}`; stop with Ctrl-C");
+        // Stdout may be a full pipe.
+        let log = Arc::clone(&self.log);
+        tokio::task::spawn_blocking(move || {
+            print(&lines.join("\n"));
+            log.say(&format!("try `{command}`; stop with Ctrl-C"));
+        });
     }
 }
 
