@@ -40,8 +40,8 @@ pub(crate) struct Flags {
     /// Mount this directory read-only in the sandbox, and add its bin to PATH; may be repeated.
     #[arg(long, value_name = "DIR")]
     toolchain: Vec<PathBuf>,
-    /// Limit a project's build and its scoring to this many seconds each.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Limit a project's build to this many seconds, and its scoring to as many of processor time.
+    #[arg(long, value_name = "SECONDS", default_value_t = 180)]
     time_limit: u32,
     /// Run submissions without a sandbox, with your user's full permissions.
     #[arg(long)]

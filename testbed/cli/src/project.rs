@@ -3,10 +3,13 @@
 //! A stage is data. `course/project/N/` has its chapter, its scenario files, and `stage.toml` with
 //! its milestones, points and hints. These files and the starters are part of the program. A
 //! student gets copies (`project/pages.rs`), but the score comes from the originals
-//! (`project/score.rs`).
+//! (`project/score.rs`). From stage 3 on, the last parts draw their faults (`project/search.rs`).
+//! The first failure is shrunk, and gets a page (`project/finding.rs`).
 
+mod finding;
 mod pages;
 mod score;
+mod search;
 mod text;
 
 use std::path::Path;
@@ -20,7 +23,7 @@ use serde::Deserialize;
 use testbed::error::Error;
 use testbed::spec::system::{NodeCommand, System};
 
-pub(crate) use self::score::{FailedRun, Scorer};
+pub(crate) use self::score::{Allowance, Scorer, Unscored};
 pub(crate) use self::text::{Table, next_step};
 
 static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/project");
@@ -162,6 +165,7 @@ impl Manifest {
         };
         let mut system = System::of_node_command(name, program);
         system.set("hermetic", "true")?;
+        system.set("budget", "true")?;
         Ok(system)
     }
 }
@@ -201,7 +205,7 @@ pub(crate) struct Part {
     from_stage: Option<u8>,
     points: u32,
     /// Number of its runs. All must succeed.
-    seeds: u64,
+    seeds: usize,
     /// Whether the later parts count only if it passes. A store without replicas would pass most.
     #[serde(default)]
     required: bool,
@@ -209,8 +213,12 @@ pub(crate) struct Part {
     /// one of its runs.
     #[serde(default)]
     breaks: bool,
-    /// The mistake that it aims at, and what to look for. It is shown if the part fails.
-    hint: Option<String>,
+    /// Whether its search keeps to the assumptions of stage 3.
+    #[serde(default)]
+    one_death_at_a_time: bool,
+    /// The mistake that it aims at, as the end of "This part looks for", and then the rule. Another
+    /// mistake may fail the part, too, so this must not say what has happened.
+    looks_for: String,
 }
 
 impl Stage {

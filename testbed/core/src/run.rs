@@ -19,6 +19,7 @@ pub mod commands;
 pub mod cost;
 mod deadline;
 pub mod effect;
+mod elections;
 mod ending;
 mod lateness;
 mod majority;

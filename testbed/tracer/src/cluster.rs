@@ -16,6 +16,7 @@ pub(crate) use self::copies::{Copies, FileCopy};
 pub(crate) use self::crashes::Crash;
 pub use self::crashes::Crashes;
 pub(crate) use self::passed::PassedSockets;
+use crate::budget::Meter;
 use crate::config::Machine;
 use crate::error::{Error, Liberty};
 use crate::files::Files;
@@ -35,6 +36,8 @@ pub(crate) struct Cluster {
     pub(crate) copies: Copies,
     pub(crate) files: Files,
     pub(crate) is_hermetic: bool,
+    /// Present if the run has a budget.
+    pub(crate) meter: Option<Meter>,
     /// As [`Config::date`](crate::Config::date).
     pub(crate) date: Duration,
     /// The paths that programs have tried to execute, or to open for reading.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use root::{Owners, Root};
 use world::Network;
 
+use crate::budget::Budget;
 use crate::clock::{Clock, UPTIME};
 use crate::disk::Disk;
 use crate::identity::Credentials;
@@ -31,6 +32,8 @@ pub struct Config {
     /// are then read-only, and the calls that would show what other machines do fail.
     /// `docs/hermetic.md` has the rules.
     pub is_hermetic: bool,
+    /// What the run may cost. By default only endless loops end it.
+    pub budget: Option<Budget>,
     /// The network between the machines. Without one, a program that uses a socket is stopped.
     pub network: Option<Network>,
     /// The machines. Their indexes name them.

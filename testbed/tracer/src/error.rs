@@ -3,6 +3,8 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use crate::budget::Exhausted;
+
 /// Reason why a program cannot continue. Each message continues a sentence that begins with the
 /// program's name.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +64,14 @@ pub enum Error {
         location: String,
         /// What it does there.
         kind: LoopKind,
+    },
+    /// The programs have used up their [`Budget`](crate::Budget) while this one was running.
+    #[error("is running when the run exceeds its budget of {exhausted}")]
+    OverBudget {
+        /// The limit that they have reached.
+        exhausted: Exhausted,
+        /// The id of the running thread, as programs see it.
+        thread_id: i32,
     },
     /// The program has reached its [`Breakpoint`](crate::Breakpoint).
     #[error("has logged {line:?}")]

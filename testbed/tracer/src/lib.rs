@@ -53,13 +53,14 @@
 //! | `disk.rs`, `vdso.rs`, `clock.rs`, `interface.rs` | a machine's disk, clock and interfaces |
 //! | `files.rs`, `inodes.rs` | on whose disk a file is; the numbers and times that it shows |
 //! | `identity.rs` | the users of an image |
-//! | `watchdog.rs` | threads that do not reach their next call |
+//! | `watchdog.rs`, `budget.rs` | threads that do not reach their next call; runs that cost too much |
 //! | `symbol.rs`, `mapping.rs` | the function and the file at an address of a process |
 //! | `sys.rs`, `abi.rs` | `ptrace`, `wait` and the memory of a thread; the types of arguments |
 #![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 mod abi;
 mod breakpoint;
+mod budget;
 mod call;
 mod capture;
 mod clock;
@@ -91,6 +92,7 @@ mod vdso;
 mod watchdog;
 
 pub use self::breakpoint::Breakpoint;
+pub use self::budget::{Budget, Exhausted};
 pub use self::clock::UPTIME;
 pub use self::cluster::Crashes;
 pub use self::command::Command;

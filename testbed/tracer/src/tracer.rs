@@ -12,6 +12,7 @@ use std::time::Duration;
 use root::{Owners, Root};
 use world::{Flow, Network};
 
+use crate::budget::Meter;
 use crate::capture::Capture;
 use crate::cluster::{Cluster, Copies, Crashes, Notice, PassedSockets};
 use crate::command::Command;
@@ -165,6 +166,7 @@ impl Tracer {
             now: Duration::ZERO,
             files: Files::new(&config),
             is_hermetic: config.is_hermetic,
+            meter: config.budget.map(Meter::new),
             date: config.date,
             machines: config.machines,
             network: config.network,

@@ -29,6 +29,9 @@ const BYTES_MAX: u64 = 64 << 20;
 /// versions that this machine has.
 const LEFT_OUT: [&str; 5] = [".git", "Cargo.lock", "runs", "stages", "target"];
 
+/// The scorer limits its own processor time. On a busy machine, it may take this many times as long.
+const LOAD_MAX: u32 = 50;
+
 /// Where the scorer sees its results.
 const RESULTS: &str = "/tmp/runs";
 
@@ -75,6 +78,7 @@ impl Grader<'_> {
         let program = &process::in_path("splitbrain")
             .context("`splitbrain` is not in PATH; run `cargo xtask install`")?;
         let seed = self.seeds.first_of_tree(project)?.to_string();
+        let limit = Duration::from_secs(self.flags.time_limit.into());
         let with_stderr = ["-c", "exec \"$@\" 2>&1", "sh"];
 
         let mut score;
@@ -89,7 +93,7 @@ impl Grader<'_> {
 
             let mut build =
                 shell(&[Mount::Read(program, scorer), Mount::Write(project, directory)]);
-            let built = self.run(build.args(["build", stage]), "")?;
+            let built = process::run(build.args(["build", stage]), "", limit)?;
             if built.code != Some(0) {
                 return Err(self.failure("the build", &built));
             }
@@ -108,15 +112,12 @@ impl Grader<'_> {
             score.args(["project", "score", stage, "--first-seed", &seed, "--out"]).arg(out);
         }
 
-        let scored = self.run(&mut score, &seed)?;
+        score.arg(format!("--time-limit={}s", limit.as_secs()));
+        let scored = process::run(&mut score, &seed, LOAD_MAX * limit)?;
         if !out.join("score.json").is_file() {
             return Err(self.failure("the scorer", &scored));
         }
         Ok(scored.text)
-    }
-
-    fn run(&self, command: &mut Command, input: &str) -> anyhow::Result<Ended> {
-        process::run(command, input, Duration::from_secs(self.flags.time_limit.into()))
     }
 
     /// The error of a step. Its first line becomes the note in the table.

@@ -170,7 +170,7 @@ fn hostile_projects_have_no_points_and_reach_nothing() {
         &[
             ("exit", 0, "It is not JSON"),
             ("link", 0, "ignored links and special files: store.py"),
-            ("loop", 0, "a loop that never waits"),
+            ("loop", 0, "a loop"),
             ("memory", 0, "MemoryError"),
             ("network", 0, "ConnectionRefusedError"),
             ("slow-build", 0, "the build exceeded the time limit"),

@@ -6,7 +6,8 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 EXAMPLES = HERE.parents[3] / "examples" / "nodes"
-FILES = [EXAMPLES / "node.py", EXAMPLES / "raft.py", HERE / "backup.py", *HERE.glob("server.*")]
+RAFT = HERE.parents[3] / "course" / "solutions" / "raft" / "raft.py"
+FILES = [EXAMPLES / "node.py", RAFT, HERE / "backup.py", *HERE.glob("server.*")]
 PROGRAMS = {
     "raft": ["--bin", "./raft.py", "-w", "lin-kv"],
     "backup": ["--bin", "./backup.py", "-w", "lin-kv"],

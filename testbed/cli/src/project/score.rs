@@ -1,29 +1,38 @@
-//! Scores the parts of a stage, and reduces the first failure to a small run.
+//! Scores the parts of a stage.
+//!
+//! Scoring always ends. Each run has a budget, and a node that exceeds it or loops ends the stage,
+//! since every further run could cost as much. The stage as a whole has an [`Allowance`].
 
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::Duration;
 
 use checker::Verdict;
 use checker::maelstrom::Promise;
 use checker::text::shortened;
 use hosts::stdio::Stdio;
-use search::batch::{RunnerConfig, run_all};
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use search::fit::{self, MEMORY_LIMIT};
 use search::planner::Planner;
-use search::pool::cores;
-use search::shrink::{Options, main_symptom, shrink};
+use search::pool::{cores, map_until};
 use serde::Serialize;
 use testbed::error::Error;
-use testbed::judge::Judge;
-use testbed::output::report::Report;
-use testbed::output::run_dir::{self, Reproduction};
-use testbed::run::result::{Failure, SeedReport, Symptom};
-use testbed::run::runner::Batch;
+use testbed::judge::{Judge, Outcome};
+use testbed::output::run_dir;
+use testbed::plan::Plan;
+use testbed::run::result::{Failure, SeedReport};
+use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::spec::scenario::{Draws, FaultKind, Scenario, ScenarioFile, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
 
+use super::finding::Run;
 use super::{Part, STAGES_DIR, Stage};
+
+/// Maximum number of runs at the same time. Each may use up its budget.
+const JOBS_MAX: usize = 3;
+
+/// The processor time of those runs, and of one more for the stacks.
+const RESERVE: Duration = Duration::from_secs(40);
 
 /// Limits of a scenario that a student writes.
 const BREAK_NODES: u16 = 3;
@@ -36,12 +45,37 @@ const FAILURE_MAX: usize = 240;
 /// The name of error 10 in a history. A starter replies with it to each request that it lacks.
 const NOT_SUPPORTED: &str = "not-supported";
 
+/// The processor time that a stage may take, in this process and in those that it has started.
+pub(crate) struct Allowance {
+    /// No run starts after this processor time.
+    end: Duration,
+}
+
+impl Allowance {
+    /// An allowance of this much time from now on.
+    pub(crate) fn new(time: Duration) -> Self {
+        Self { end: processor_time() + time - RESERVE.min(time / 4) }
+    }
+
+    fn is_used_up(&self) -> bool {
+        processor_time() > self.end
+    }
+}
+
+/// The processor time of this process, and of its children that have ended.
+fn processor_time() -> Duration {
+    let stat = Stat::from_file("/proc/self/stat").expect("virtual time needs /proc, too");
+    let ticks = stat.utime + stat.stime + (stat.cutime + stat.cstime).unsigned_abs();
+    Duration::from_millis(1000 * ticks / rustix::param::clock_ticks_per_second())
+}
+
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
     pub(crate) stage: &'a Stage,
     pub(crate) sut: &'a SystemUnderTest,
     pub(crate) backend: Stdio,
     pub(crate) first_seed: u64,
+    pub(crate) allowance: Allowance,
     /// The directory of the failed runs.
     pub(crate) out: &'a Path,
 }
@@ -54,25 +88,30 @@ pub(crate) struct PartScore {
     pub(crate) points_max: u32,
     /// Why it has no points, in a line.
     pub(crate) failure: Option<String>,
-    /// The hint of the part, if the node has tried it and failed.
+    /// What the part looks for, if the node has tried it and failed.
     pub(crate) hint: Option<String>,
     /// The first run that failed, if it is worth a look.
     #[serde(skip)]
-    pub(crate) run: Option<FailedRun>,
+    pub(crate) run: Option<Run>,
 }
 
-/// A run that is not as its scenario expects.
-pub(crate) struct FailedRun {
-    pub(crate) file: ScenarioFile,
-    pub(crate) report: SeedReport,
+/// Why a part has no score.
+pub(crate) enum Unscored {
+    /// The allowance is used up. Points for the earlier parts would depend on the machine's speed.
+    OutOfTime,
+    /// The node needs real time, or a file cannot be written.
+    Error(Error),
+}
+
+impl From<Error> for Unscored {
+    fn from(error: Error) -> Self {
+        Self::Error(error)
+    }
 }
 
 impl Scorer<'_> {
     /// Scores a part. `before` are the results of the earlier parts.
-    ///
-    /// # Errors
-    /// If the node needs real time, or a run cannot be written.
-    pub(crate) fn score(&self, part: &Part, before: &[PartScore]) -> Result<PartScore, Error> {
+    pub(crate) fn score(&self, part: &Part, before: &[PartScore]) -> Result<PartScore, Unscored> {
         let mut score = PartScore {
             name: part.name.clone(),
             points: 0,
@@ -82,13 +121,7 @@ impl Scorer<'_> {
             run: None,
         };
 
-        // Breaking a node proves nothing unless the node has passed all earlier parts.
-        let blocks = |name: &str| {
-            part.breaks || self.stage.parts().any(|other| other.name == name && other.required)
-        };
-        if let Some(missed) =
-            before.iter().find(|earlier| earlier.failure.is_some() && blocks(&earlier.name))
-        {
+        if let Some(missed) = before.iter().find(|earlier| self.blocks(earlier, part)) {
             score.failure = Some(format!("not run: it counts when {} passes", missed.name));
             return Ok(score);
         }
@@ -96,7 +129,7 @@ impl Scorer<'_> {
         if part.breaks {
             score.failure = self.why_unbroken(part)?;
         } else if let Some(run) = self.first_failure(part)? {
-            let reason = reason(&run);
+            let reason = run.reason();
             // Code that is missing has no mistake that a hint or a run could show.
             if let Some((_, text)) = reason.split_once(NOT_SUPPORTED) {
                 let text = shortened(text, FAILURE_MAX);
@@ -109,35 +142,86 @@ impl Scorer<'_> {
             score.run = Some(run);
         }
 
-        if score.failure.is_some() {
-            score.hint.clone_from(&part.hint);
-        } else {
+        if score.failure.is_none() {
             score.points = part.points;
+        } else if !score.run.as_ref().is_some_and(Run::runs_away) {
+            score.hint = Some(format!("This part looks for {}", part.looks_for));
         }
         Ok(score)
     }
 
-    fn first_failure(&self, part: &Part) -> Result<Option<FailedRun>, Error> {
+    /// Whether the result of an earlier part keeps a part from being run.
+    fn blocks(&self, earlier: &PartScore, part: &Part) -> bool {
+        let is_required = |other: &Part| other.name == earlier.name && other.required;
+        let has_run_away = earlier.run.as_ref().is_some_and(Run::runs_away);
+
+        // Breaking a node proves nothing unless the node has passed all earlier parts.
+        earlier.failure.is_some()
+            && (part.breaks || has_run_away || self.stage.parts().any(is_required))
+    }
+
+    fn first_failure(&self, part: &Part) -> Result<Option<Run>, Unscored> {
         let stage = part.from_stage.unwrap_or(self.stage.number);
         let text = Stage::file(stage, &part.name).expect("each part has its file");
         let source = format!("{STAGES_DIR}/{stage}/{}.toml", part.name);
-        let file = self.sut.parse(&part.name, &source, text)?;
+        let file = self.sut.parse(&part.name, &source, text).map_err(Error::from)?;
 
-        // One seed for each core at a time, so that few runs follow a failure.
-        let seeds: Vec<u64> =
-            (0..part.seeds).map(|offset| self.first_seed.wrapping_add(offset)).collect();
-        for seeds in seeds.chunks(cores()) {
-            for report in self.run(&file, seeds, None)? {
-                if !Judge::of_file(&file).run(&report).outcome.is_success() {
-                    return Ok(Some(FailedRun { file, report }));
-                }
-            }
+        let planner = Planner::new(&self.backend, &file);
+        let seeds = (0..).map(|offset| self.first_seed.wrapping_add(offset));
+        if file.random().is_some() {
+            let plans = seeds.filter_map(|seed| super::search::plan(&planner, part, seed));
+            return self.search(plans.take(part.seeds));
         }
-        Ok(None)
+
+        let plans = seeds.take(part.seeds).map(|seed| planner.plan(seed));
+        let fails = |run: &Run| !Judge::of_file(&file).run(&run.report).outcome.is_success();
+        let last = self.run_until(plans, fails)?.pop().filter(fails);
+        Ok(last.map(|run| Run { file: file.clone(), ..run }))
+    }
+
+    /// The first run of a search that fails. Some of its runs may test nothing, as in any soak.
+    fn search(&self, plans: impl Iterator<Item = Plan> + Send) -> Result<Option<Run>, Unscored> {
+        let outcome = |run: &Run| {
+            let judge = Judge::of(&run.file.scenario);
+            let is_serious = judge.causes(&run.report).iter().any(|cause| judge.is_serious(cause));
+            match judge.run(&run.report).outcome {
+                Outcome::Inconclusive if is_serious => Outcome::Fail,
+                outcome => outcome,
+            }
+        };
+        let fails = |run: &Run| outcome(run) > Outcome::Inconclusive;
+
+        let mut runs = self.run_until(plans, fails)?;
+        let count = runs.len();
+        runs.retain(|run| !outcome(run).is_success());
+
+        let is_too_weak = 2 * runs.len() > count;
+        let failed = runs.pop().filter(|last| fails(last) || is_too_weak);
+        Ok(failed.map(|run| self.with_own_file(run)).transpose()?)
+    }
+
+    /// Runs plans, up to the first run for which `is_last` holds. The number of cores and their
+    /// speed have no effect on the result.
+    fn run_until(
+        &self,
+        plans: impl Iterator<Item = Plan> + Send,
+        is_last: impl Fn(&Run) -> bool + Sync,
+    ) -> Result<Vec<Run>, Unscored> {
+        let run = |plan: Plan| {
+            if self.allowance.is_used_up() {
+                return Err(Unscored::OutOfTime);
+            }
+            let (report, result) = run_plan(&self.backend, &plan);
+            check_not_aborted(&report)?;
+            Ok(Run::new(&plan, report, result))
+        };
+
+        let is_last = |run: &Result<Run, Unscored>| run.as_ref().map_or(true, &is_last);
+        map_until(cores().min(JOBS_MAX), plans, run, is_last).into_iter().collect()
     }
 
     /// The reason why the student's scenario does not show that partitions break the node.
-    fn why_unbroken(&self, part: &Part) -> Result<Option<String>, Error> {
+    fn why_unbroken(&self, part: &Part) -> Result<Option<String>, Unscored> {
         let file = format!("{}.toml", part.name);
         if !Path::new(&file).is_file() {
             return Ok(Some(format!("write {file}, as the chapter describes")));
@@ -159,12 +243,13 @@ impl Scorer<'_> {
         scenario.cluster.parameters.insert("services".into(), false.into());
 
         // The student has chosen these runs, so a grader's seeds do not apply.
-        let seeds = scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds), |seed| vec![seed]);
+        let seeds =
+            scenario.seed.map_or_else(|| Vec::from_iter(1..=part.seeds as u64), |seed| vec![seed]);
         let is_broken = |report: &&SeedReport| {
             // It includes linearizability.
             report.verdict(Check::from(Promise::TruthfulErrors)).is_some_and(Verdict::is_violated)
         };
-        let reports = self.run(&scenario.clone().into(), &seeds, None)?;
+        let reports = self.reports(&scenario, &seeds)?;
         let Some(&SeedReport { seed, .. }) = reports.iter().find(is_broken) else {
             let replay = run_dir::replay_command(&scenario, seeds[0]);
             return Ok(Some(format!(
@@ -180,7 +265,7 @@ impl Scorer<'_> {
             )));
         }
         scenario.faults.clear();
-        let without_faults = self.run(&scenario.into(), &[seed], None)?;
+        let without_faults = self.reports(&scenario, &[seed])?;
         if without_faults.iter().any(|report| is_broken(&report)) {
             return Ok(Some(format!(
                 "{file} violates linearizability without its partitions, too"
@@ -195,64 +280,10 @@ impl Scorer<'_> {
         Ok(None)
     }
 
-    fn run(
-        &self,
-        file: &ScenarioFile,
-        seeds: &[u64],
-        out: Option<&Path>,
-    ) -> Result<Vec<SeedReport>, Error> {
-        let batch = Batch { file: file.clone(), seeds: seeds.to_vec() };
-        let out = out.map(Path::to_owned);
-        let config =
-            RunnerConfig { jobs: cores(), out, keep_all: true, again: Reproduction::Replayed };
-        Ok(run_all(&self.backend, &[batch], &config, &|_, _| {})?.remove(0))
-    }
-
-    /// Shrinks a failed run for at most this time, and writes the result with its page. Returns its
-    /// summary and the path of the page.
-    ///
-    /// # Errors
-    /// If a file cannot be written.
-    pub(crate) fn smallest(
-        &self,
-        file: &ScenarioFile,
-        report: &SeedReport,
-        time: Duration,
-    ) -> Result<(String, PathBuf), Error> {
-        // Every run that is small enough misses a limit.
-        let symptom = main_symptom(&file.scenario, report)
-            .filter(|symptom| !matches!(symptom, Symptom::Violated(check, _) if check.is_limit()));
-
-        let mut text = String::new();
-        let mut file = file.clone();
-        let mut seed = report.seed;
-        if symptom.is_some() && report.divergence.is_none() && !time.is_zero() {
-            let end = Instant::now() + time;
-            let go_on = |_| {
-                if Instant::now() < end {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            };
-            let options = Options { symptom, runs_max: None, makes_test: false };
-            file.scenario.limits = Default::default();
-            let plan = Planner::new(&self.backend, &file).plan(seed);
-            let shrunk = shrink(&self.backend, &plan, options, &go_on)?;
-
-            let path = self.out.join(format!("{}-smallest.toml", file.scenario.id));
-            run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
-            text =
-                format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
-            file = self.sut.load(&path)?;
-            seed = shrunk.seed;
-        }
-
-        let again = self.run(&file, &[seed], Some(self.out))?.remove(0);
-        // The first report shows where a nondeterministic run diverged.
-        let shown = if report.divergence.is_some() { report } else { &again };
-        text += &summary(&file, shown).to_string();
-        Ok((text, run_dir::write_page(self.out, &file.scenario, seed)?))
+    /// Runs the seeds of a scenario, unless the node runs away in one of them.
+    fn reports(&self, scenario: &Scenario, seeds: &[u64]) -> Result<Vec<SeedReport>, Unscored> {
+        let plans = seeds.iter().map(|seed| Plan::new(scenario.clone(), *seed));
+        Ok(self.run_until(plans, Run::runs_away)?.into_iter().map(|run| run.report).collect())
     }
 }
 
@@ -278,29 +309,4 @@ fn is_within_limits(scenario: &Scenario) -> bool {
         && workload.kind == WorkloadKind::LIN_KV
         && workload.duration <= BREAK_DURATION_MAX
         && workload.operations() <= BREAK_OPERATIONS_MAX
-}
-
-/// The summary of a single run.
-fn summary(file: &ScenarioFile, report: &SeedReport) -> Report {
-    let batch = Batch { file: file.clone(), seeds: vec![report.seed] };
-    Report::of_runs(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
-}
-
-/// What is wrong with a run, in a line.
-fn reason(FailedRun { file, report }: &FailedRun) -> String {
-    let summary = summary(file, report);
-    let guarantees = &summary.batches[0].guarantees;
-    let unexpected = || guarantees.iter().filter(|row| !row.outcome.is_success());
-
-    let reason = if let Some(violated) = unexpected().find(|row| row.violated > 0) {
-        format!("{} is violated: {}", violated.guarantee, violated.why.as_deref().unwrap_or(""))
-    } else if let Some(failure) = report.failures.first() {
-        failure.reason()
-    } else if let Some(unknown) = unexpected().next() {
-        format!("{} is unknown: {}", unknown.guarantee, unknown.why.as_deref().unwrap_or(""))
-    } else {
-        String::new()
-    };
-
-    reason.lines().next().unwrap_or_default().trim_end_matches([':', ' ']).to_owned()
 }

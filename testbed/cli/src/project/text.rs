@@ -38,7 +38,7 @@ impl Table {
         let mut text = self.line(&name, std::slice::from_ref(part), failure);
 
         if let Some(hint) = &part.hint {
-            text += &wrapped(&format!("Hint: {hint}"), &format!("{indent}    "), WIDTH);
+            text += &wrapped(hint, &format!("{indent}    "), WIDTH);
             text.push('\n');
         }
         text
@@ -130,12 +130,14 @@ mod tests {
             [[milestone]]
             name = 'elections'
             goal = 'Elect a leader.'
-            part = [{ name = 'calm', points = 10, seeds = 1 }, { name = 'a-part-with-a-long-name', \
-                    points = 30, seeds = 1 }]
+            part = [
+                { name = 'calm', points = 10, seeds = 1, looks_for = '' },
+                { name = 'a-part-with-a-long-name', points = 30, seeds = 1, looks_for = '' },
+            ]
             [[milestone]]
             name = 'log'
             goal = 'Replicate a log.'
-            part = [{ name = 'partitions', points = 60, seeds = 1 }]";
+            part = [{ name = 'partitions', points = 60, seeds = 1, looks_for = '' }]";
         Stage::parse(4, text)
     }
 
@@ -161,7 +163,7 @@ mod tests {
 
         let columns: Vec<usize> = text.lines().filter_map(|line| line.find('/')).collect();
         assert_eq!(columns, [columns[0]; 3], "{text}");
-        assert!(text.contains("Hint: Look here.") && text.ends_with(" 10/40\n"), "{text}");
+        assert!(text.contains("  Look here.") && text.ends_with(" 10/40\n"), "{text}");
         assert!(text.lines().all(|line| line.len() <= WIDTH), "{text}");
     }
 

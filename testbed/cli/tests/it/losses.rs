@@ -26,7 +26,7 @@ fn site() -> Site {
     let site = Site::new();
     site.script("primary.py", include_str!("../nodes/primary.py"));
     site.script("node.py", include_str!("../../../../examples/nodes/node.py"));
-    site.script("raft.py", include_str!("../../../../examples/nodes/raft.py"));
+    site.script("raft.py", include_str!("../../../../course/solutions/raft/raft.py"));
     site
 }
 

@@ -10,7 +10,7 @@ mod virtual_time;
 
 use crate::program::Site;
 
-const RAFT: &str = include_str!("../../../../examples/nodes/raft.py");
+const RAFT: &str = include_str!("../../../../course/solutions/raft/raft.py");
 
 /// A directory with the examples and the nodes of the tests.
 fn site() -> Site {

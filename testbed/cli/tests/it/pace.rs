@@ -62,7 +62,7 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program)
 #[ignore = "nightly, needs virtual time"]
 fn raft_keeps_its_verdicts() {
     assert_same_verdicts(Program {
-        source: include_str!("../../../../examples/nodes/raft.py"),
+        source: include_str!("../../../../course/solutions/raft/raft.py"),
         flags: "-w lin-kv --bin ./program",
         slower: [
             "node = Node()",

@@ -25,12 +25,15 @@ fn started_in(language: &str) -> Site {
 /// A new project in Python.
 fn started() -> Site {
     let site = started_in("python");
-
-    // The wrapper of a version manager takes longer than most runs.
-    if Path::new("/usr/bin/python3").exists() {
-        replace(&site, "project.toml", "python3", "/usr/bin/python3");
-    }
+    use_system_python(&site);
     site
+}
+
+/// The wrapper of a version manager takes longer than most runs.
+fn use_system_python(site: &Site) {
+    if Path::new("/usr/bin/python3").exists() {
+        replace(site, "project.toml", "python3", "/usr/bin/python3");
+    }
 }
 
 /// A started project with the solutions in it.
@@ -87,7 +90,7 @@ fn the_starter_in_go_runs_and_has_no_points() {
 fn assert_first_score_says_what_to_do(site: &Site) {
     let ended = site.line("project score 1");
     ended.assert(1, &["  0/100", "not written yet", "Next: ", "stages/1/README.md"]);
-    assert!(!ended.text.contains("replay:") && !ended.text.contains("Hint:"), "{}", ended.text);
+    assert!(!ended.text.contains("replay:") && !ended.text.contains("looks for"), "{}", ended.text);
 }
 
 #[test]
@@ -95,7 +98,7 @@ fn assert_first_score_says_what_to_do(site: &Site) {
 fn a_store_without_replicas_passes_only_without_faults() {
     let site = solved();
     replace(&site, "project.toml", "stage{stage}.py", "central.py");
-    for (stage, total) in [(3, " 10/100"), (4, " 10/100"), (5, "  0/100")] {
+    for (stage, total) in [(3, " 10/100"), (4, "  7/100"), (5, "  0/100")] {
         site.line(&format!("project score {stage}"))
             .assert(1, &[total, "no write was acknowledged from"]);
     }
@@ -106,7 +109,7 @@ fn a_store_without_replicas_passes_only_without_faults() {
 fn shortcuts_have_no_points() {
     let site = solved();
     let score = "project score 3 --part break";
-    site.line(score).assert(0, &["25/25"]);
+    site.line(score).assert(0, &["20/20"]);
 
     replace(&site, "break.toml", "partition = { isolate = \"leader\" }", "kill = \"all\"");
     site.line(score).assert(1, &["no faults but"]);
@@ -125,6 +128,71 @@ fn shortcuts_have_no_points() {
 
     replace(&site, "stage1.py", "self.data = {}", "self.node.send('lin-kv', type='read', key=0)");
     site.line("project score 1").assert(1, &["  0/100", "no services"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn elections_alone_earn_the_first_milestone() {
+    let site = solved();
+    let refusal = "self.node.reply(request, **error(11, 'not yet'))";
+    let submission =
+        "self.submit(operation_of(request), lambda body: self.node.reply(request, **body))";
+    replace(&site, "stage4.py", submission, refusal);
+    let score = "project score 4 --milestone elections --shrink-for 0s";
+    site.line(score).assert(0, &["10/10", "Next: milestone 2, log"]);
+
+    replace(&site, "stage4.py", "elif time.monotonic() > self.deadline:", "elif self.term == 0:");
+    site.line(score).assert(1, &["election_limit is violated"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn a_search_ends_with_a_run_that_repeats() {
+    let site = solved();
+    replace(
+        &site,
+        "stage5.py",
+        "self.journal.append({\"index\": index, \"entries\": entries})",
+        "pass",
+    );
+
+    let ended = site.line("project score 5 --part search-three --shrink-for 0s");
+    ended.assert(1, &["0/12"]);
+    assert!(site.path(ended.after("page: ")).is_file());
+    site.line(ended.after("replay: splitbrain ")).assert(1, &[]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn a_node_that_floods_ends_the_stage_and_gets_its_messages() {
+    let site = solved();
+    replace(&site, "stage4.py", "self.node.every(HEARTBEAT,", "self.node.every(0.0001,");
+
+    let ended = site.line("project score 4");
+    ended.assert(1, &["  0/100", "messages a second", "not run: it counts when elections passes"]);
+    assert!(!ended.text.contains("looks for"), "{}", ended.text);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn a_node_that_computes_ends_the_stage_and_gets_its_stack() {
+    for work in ["sum(range(10**7))", "sum(range(10**15))"] {
+        let site = solved();
+        let request = "self.node.reply(request, **apply";
+        replace(&site, "stage1.py", request, &format!("{work}; {request}"));
+
+        let ended = site.line("project score 1 --part many-clients,zero-values");
+        ended.assert(1, &["exceeds its budget", "not run"]);
+        assert!(site.path(ended.after("stacks: ")).is_file());
+    }
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn a_stage_that_runs_out_of_time_has_no_score() {
+    let site = solved();
+    site.line("project score 4 --time-limit 1s").assert(3, &["No score"]);
+    assert!(!site.path("runs/stage-4/score.json").exists());
 }
 
 #[test]

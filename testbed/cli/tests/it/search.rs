@@ -8,7 +8,7 @@ use crate::program::Site;
 
 const FILES: [(&str, &str); 5] = [
     ("node.py", include_str!("../../../../examples/nodes/node.py")),
-    ("raft.py", include_str!("../../../../examples/nodes/raft.py")),
+    ("raft.py", include_str!("../../../../course/solutions/raft/raft.py")),
     ("backup.py", include_str!("../../benches/search/backup.py")),
     ("server.py", include_str!("../../benches/search/server.py")),
     ("server.toml", include_str!("../../benches/search/server.toml")),

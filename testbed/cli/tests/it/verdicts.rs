@@ -128,7 +128,7 @@ pub(crate) fn install(site: &Site, flaw: &str) {
         site.script(file.file_name().to_str().unwrap(), &text);
     }
     site.write("node.py", include_str!("../../../../examples/nodes/node.py"));
-    site.write("example_raft.py", include_str!("../../../../examples/nodes/raft.py"));
+    site.write("example_raft.py", include_str!("../../../../course/solutions/raft/raft.py"));
 }
 
 /// Tries all cases at once.

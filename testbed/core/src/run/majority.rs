@@ -79,7 +79,10 @@ fn outage<'h>(
 }
 
 /// Most of the nodes, if they are healthy and have sound links among them.
-fn connected_majority(scenario: &Scenario, health: &NodeEventKind) -> Option<BTreeSet<u64>> {
+pub(super) fn connected_majority(
+    scenario: &Scenario,
+    health: &NodeEventKind,
+) -> Option<BTreeSet<u64>> {
     let NodeEventKind::Links {
         down,
         cut,

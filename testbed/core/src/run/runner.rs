@@ -14,14 +14,14 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Cause, Failure, RunResult, SeedReport, Symptom};
 use super::statistics::Statistics;
-use super::{cause, deadline, lateness, majority, progress, traffic};
+use super::{cause, deadline, elections, lateness, majority, progress, traffic};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::plan::Plan;
 use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
 use crate::workload::check::{RunRecord, UnknownReason};
-use crate::workload::limits::PROGRESS;
+use crate::workload::limits::{ELECTION, PROGRESS};
 use crate::{installed, wording};
 
 /// A scenario under one variant, with the seeds to run.
@@ -222,6 +222,7 @@ fn check(scenario: &Scenario, result: &RunResult, report: &mut SeedReport) -> Re
                 progress::check(scenario, history, events)
             }
             None if check == Check::MAJORITY_SERVES => majority::check(scenario, history, events),
+            None if check == ELECTION => elections::check(scenario, events),
             None if check.is_limit() => statistics.check(check, scenario, history),
             None if check == Check::ASSERTIONS && result.assertions.count() == 0 => continue,
             None if check == Check::ASSERTIONS => result.assertions.verdict(),

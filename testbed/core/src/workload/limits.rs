@@ -20,6 +20,8 @@ pub struct Limits {
     pub max_latency: Option<HumanDuration>,
     /// Maximum time of the workload in which no change is acknowledged.
     pub max_outage: Option<HumanDuration>,
+    /// Maximum time for which a majority of nodes that reach each other has no leader.
+    pub max_election: Option<HumanDuration>,
 }
 
 impl Limits {
@@ -30,6 +32,7 @@ impl Limits {
             (MESSAGES, self.msgs_per_op.is_some()),
             (LATENCY, self.median_latency.or(self.max_latency).is_some()),
             (OUTAGE, self.max_outage.is_some()),
+            (ELECTION, self.max_election.is_some()),
         ];
         all.into_iter().filter_map(|(check, is_set)| is_set.then_some(check))
     }
@@ -45,3 +48,5 @@ pub const MESSAGES: Check = Check::of(&entries::MESSAGES);
 pub const LATENCY: Check = Check::of(&entries::LATENCY);
 /// [`Limits::max_outage`].
 pub const OUTAGE: Check = Check::of(&entries::OUTAGE);
+/// [`Limits::max_election`].
+pub const ELECTION: Check = Check::of(&entries::ELECTION);

@@ -39,6 +39,12 @@ pub(super) enum Fatal {
     #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
     #[error("{error}{}", tracer_advice(.error))]
     Traced { error: tracer::Error },
+    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    #[error(
+        "is running when the run exceeds its budget of {exhausted}. Look for a loop, for polling, \
+         or for messages that multiply{traffic}"
+    )]
+    OverBudget { exhausted: tracer::Exhausted, traffic: String },
 
     #[error("has printed this on stdout:\n  {line}\n{error}")]
     WrongMessage { line: String, error: LineError },
@@ -125,6 +131,11 @@ impl Fatal {
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
                 Cause::Hangs
             }
+            Self::Storm { .. } => Cause::RunsAway,
+            #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+            Self::OverBudget { .. } | Self::Traced { error: tracer::Error::Loop { .. } } => {
+                Cause::RunsAway
+            }
             _ => Cause::Other,
         }
     }
@@ -146,6 +157,8 @@ impl Fatal {
             Self::FullService { .. } => "a full service",
             Self::LargeDir { .. } | Self::UnreadableDir(_) => "a large directory",
             #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+            Self::OverBudget { .. } => "a run exceeds its budget",
+            #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
             Self::Traced { error } => match error {
                 tracer::Error::Exec(_) => "a node cannot start",
                 tracer::Error::Loop { .. } => "a node loops",
@@ -158,6 +171,7 @@ impl Fatal {
                 | tracer::Error::Unsupported(_)
                 | tracer::Error::Denied { .. }
                 | tracer::Error::Breakpoint { .. }
+                | tracer::Error::OverBudget { .. }
                 | tracer::Error::Interrupted
                 | tracer::Error::Storm => return None,
             },

@@ -23,7 +23,7 @@ use crate::host::clock::RunClock;
 use crate::host::layout::Layout;
 use crate::host::process::Signal;
 use crate::host::relay::{End, Output, Relay, WriteInput};
-use crate::host::{Hardware, Hosts, LinkChange, State, assertions};
+use crate::host::{Hardware, Hosts, LinkChange, State, assertions, traffic};
 
 /// The machines of the nodes, and the router between them.
 ///
@@ -214,6 +214,16 @@ impl Relay for RoutedHosts {
                 router.note(id, NodeEventKind::other("exited", []));
             }
             End::Exited(status) => router.fail(id, self.explain_exit(Endpoint::Node(id), status)),
+            #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+            End::Traced(tracer::Error::OverBudget { exhausted, .. }) => {
+                let flows = router.flows();
+                let traffic = if flows.is_empty() {
+                    String::new()
+                } else {
+                    format!("\n{}", traffic::busiest(&flows))
+                };
+                router.fail(id, Fatal::OverBudget { exhausted, traffic });
+            }
             _ => router.fail(id, end.into()),
         }
     }

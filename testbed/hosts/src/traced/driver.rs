@@ -249,7 +249,9 @@ impl Driver {
                 self.end();
                 return self.waker.wake_by_ref();
             }
-            Error::Loop { thread_id, .. } => self.culprit = Some(culprit(thread_id, Deed::Loops)),
+            Error::Loop { thread_id, .. } | Error::OverBudget { thread_id, .. } => {
+                self.culprit = Some(culprit(thread_id, Deed::Loops));
+            }
             _ => {}
         }
 

@@ -43,6 +43,10 @@ use crate::host::progress::Progress;
 use crate::host::relay::Relay;
 use crate::host::{Connecting, Hardware, Hosts, LinkChange, State, Stream, assertions};
 
+/// What a run of nodes with the parameter `budget` may cost. The longest runs of the course take a
+/// fraction of it.
+const BUDGET: tracer::Budget = tracer::Budget { calls: 500_000, time: Duration::from_secs(10) };
+
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
 pub(super) struct Machines {
     hosts: BTreeMap<Endpoint, Mutex<Host>>,
@@ -123,6 +127,7 @@ impl Machines {
             directory: layout.sandbox().dir().to_owned(),
             date: layout.plan().date().since_epoch(),
             is_hermetic: layout.scenario().topology().is_hermetic(),
+            budget: layout.scenario().topology().has_budget().then_some(BUDGET),
             is_interrupted: Some(interrupt::is_requested),
             network: view.is_connected.then(|| Network::new(stream(seed, "network", 0).random())),
             ..recording

@@ -59,24 +59,40 @@ impl Scheduler<'_> {
     /// Lets a thread run until its next stop. `None` if it spins, and now waits instead.
     pub(super) fn compute(&mut self, number: Number) -> Result<Option<Stop>, Error> {
         self.cluster.check_interrupt()?;
-
-        let thread = &self.tracee.threads[&number];
-        if !self.tracee.is_test || thread.spin.waits == 0 {
-            return self.resume_or_pause(number);
-        }
+        self.check_budget(number, Duration::ZERO)?;
 
         // Forced waits move the clock. But if the thread works hard between them, the timeout of
         // its test is hours of real time away.
-        if thread.spin.computed >= ASKING_MAX {
+        let thread = &self.tracee.threads[&number];
+        let is_asking = self.tracee.is_test && thread.spin.waits > 0;
+        if is_asking && thread.spin.computed >= ASKING_MAX {
             return Err(thread.in_loop(None, LoopKind::Computes(ASKING_MAX)));
         }
+        if !is_asking && self.cluster.meter.is_none() {
+            return self.resume_or_pause(number);
+        }
+
         let process = self.tracee.processes[&thread.process].pid;
         let began = ProcessorTime::Total.of(process);
         let stop = self.resume_or_pause(number)?;
-        if let Some(thread) = self.tracee.threads.get_mut(&number) {
-            thread.spin.computed += ProcessorTime::Total.of(process).saturating_sub(began);
+        let computed = ProcessorTime::Total.of(process).saturating_sub(began);
+
+        if let Some(thread) = self.tracee.threads.get_mut(&number).filter(|_| is_asking) {
+            thread.spin.computed += computed;
+        }
+        if let Some(meter) = &mut self.cluster.meter {
+            meter.of_programs += computed;
         }
         Ok(stop)
+    }
+
+    /// Fails if the run has used up its budget, after a thread has been running for some time.
+    fn check_budget(&self, number: Number, running: Duration) -> Result<(), Error> {
+        let Some(meter) = &self.cluster.meter else { return Ok(()) };
+        let Some(exhausted) = meter.exhausted(self.cluster.log.calls, running) else {
+            return Ok(());
+        };
+        Err(Error::OverBudget { exhausted, thread_id: self.tracee.threads[&number].inner_id })
     }
 
     /// The same, without a limit on the sum of several computations.
@@ -155,6 +171,7 @@ impl Scheduler<'_> {
                     Stop::Computing => self.cluster.check_interrupt()?,
                     stop => return Ok(Look::Stopped(stop)),
                 }
+                self.check_budget(number, computed())?;
             }
             steps = STEPS_MAX.min(2 * steps);
             had_pause = trace.has_pause;

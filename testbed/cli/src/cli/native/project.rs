@@ -8,13 +8,16 @@ use clap::{Args, Subcommand};
 use hosts::stdio::Stdio;
 use serde_json::json;
 use testbed::error::Error;
+use testbed::judge::Outcome;
 use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
 use crate::cli::selection::saved_runs;
 use crate::cli::{print, runs_dir};
-use crate::project::{self, FailedRun, Language, Manifest, STAGES_DIR, Scorer, Stage, Table};
+use crate::project::{
+    self, Allowance, Language, Manifest, STAGES_DIR, Scorer, Stage, Table, Unscored,
+};
 
 #[derive(Subcommand)]
 pub(in crate::cli) enum Command {
@@ -30,7 +33,7 @@ pub(in crate::cli) enum Command {
     /// Build the project in the current directory, score a stage, and show a shrunk failing run
     #[command(
         after_help = "Exit codes: 0 full score, 1 points are missing, 2 the project cannot be \
-                      built or run."
+                      built or run, 3 no score within the time limit."
     )]
     Score(ScoreFlags),
     /// Only build the project in the current directory, as `score` does first
@@ -61,6 +64,14 @@ pub(in crate::cli) struct ScoreFlags {
         value_parser = humantime::parse_duration
     )]
     shrink_for: Duration,
+    /// Give up after this much processor time
+    #[arg(
+        long,
+        value_name = "TIME",
+        default_value = "3m",
+        value_parser = humantime::parse_duration
+    )]
+    time_limit: Duration,
     /// Write the failing run and score.json to this directory [default: runs/stage-N]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -118,7 +129,8 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
         ..SystemUnderTest::new(system)
     };
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
-    let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, out: &out };
+    let allowance = Allowance::new(flags.time_limit);
+    let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, allowance, out: &out };
 
     print(&format!("Stage {}: {}\n", stage.number, stage.title));
     let table = Table::new(&stage);
@@ -129,7 +141,11 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
             if parts.len() == first {
                 print(&table.heading(milestone));
             }
-            let scored = scorer.score(part, &parts)?;
+            let scored = match scorer.score(part, &parts) {
+                Ok(scored) => scored,
+                Err(Unscored::OutOfTime) => return Ok(out_of_time(flags.time_limit)),
+                Err(Unscored::Error(error)) => return Err(error),
+            };
             print(&table.part(&scored));
             parts.push(scored);
         }
@@ -144,8 +160,8 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let total = json!({ "points": points, "points_max": points_max, "parts": parts });
     write_file(&result, &format!("{total:#}\n"))?;
 
-    if let Some(FailedRun { file, report }) = parts.iter().find_map(|part| part.run.as_ref()) {
-        let (text, page) = scorer.smallest(file, report, flags.shrink_for)?;
+    if let Some(run) = parts.iter_mut().find_map(|part| part.run.take()) {
+        let (text, page) = scorer.smallest(run, flags.shrink_for)?;
         print(&format!("\n{text}    page: {}\n", page.display()));
         if manifest.needs_build() {
             let build = format!("splitbrain project build {}", stage.number);
@@ -155,6 +171,17 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
 
     print(&format!("\n{}", project::next_step(&stage, &parts, first_seed)));
     Ok(if points < points_max { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Says that a stage has no score.
+fn out_of_time(limit: Duration) -> ExitCode {
+    print(&format!(
+        "\nNo score: the runs need more than {} of processor time. Look for a node that polls, or \
+         that repeats all its data in each message or file. If your language is slow to start, \
+         score one --milestone at a time, or raise --time-limit.\n",
+        humantime::format_duration(limit)
+    ));
+    Outcome::Inconclusive.exit_code().into()
 }
 
 /// The names of the parts that `--milestone` or `--part` selects, or else of all.

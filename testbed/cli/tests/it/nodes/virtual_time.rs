@@ -37,14 +37,14 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn vote_that_is_not_stored_is_found() {
-    let scenario = include_str!("../../../../../examples/nodes/restarting-voter.toml");
+    let scenario = include_str!("../../../../../course/solutions/raft/restarting-voter.toml");
     find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], "1..12");
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn commit_of_an_older_term_is_found() {
-    let scenario = include_str!("../../../../../examples/nodes/figure-8.toml");
+    let scenario = include_str!("../../../../../course/solutions/raft/figure-8.toml");
     find(
         scenario,
         &[("BATCH = 64", "BATCH = 1"), ("if log[index][0] == term:", "if True:")],

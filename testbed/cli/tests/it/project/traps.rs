@@ -1,7 +1,7 @@
 //! The solutions of the project, and their typical mistakes.
 //!
-//! Goal: two solutions that differ in their language and their messages have all points, and each
-//! mistake that a chapter names costs points by itself. `PROJECT_SEED` selects other seeds.
+//! Goal: solutions that differ in their language and their design have all points, and each mistake
+//! that a chapter names costs points by itself. `PROJECT_SEED` selects other seeds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::{SOLUTIONS, copy_sources, replace, solved};
+use super::{SOLUTIONS, copy_sources, replace, solved, use_system_python};
 use crate::program::{Ended, Site};
 
 const CHAPTERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../course/project");
@@ -25,6 +25,8 @@ const TYPOS: [&str; 4] = ["SyntaxError", "IndentationError", "NameError", "Attri
 enum Solution {
     Python,
     Go,
+    PreVote,
+    Paxos,
 }
 
 /// An entry of `wrong.toml`.
@@ -51,16 +53,23 @@ impl Solution {
         match self {
             Self::Python => SOLUTIONS.into(),
             Self::Go => Path::new(SOLUTIONS).join("go"),
+            Self::PreVote => Path::new(SOLUTIONS).join("prevote"),
+            Self::Paxos => Path::new(SOLUTIONS).join("paxos"),
         }
     }
 
     /// A project with this solution in it.
     fn project(self) -> Site {
-        let Self::Go = self else { return solved() };
+        if matches!(self, Self::Python) {
+            return solved();
+        }
 
         let site = Site::new();
         copy_sources(&self.dir(), &site);
         fs::copy(self.dir().join("project.toml"), site.path("project.toml")).unwrap();
+        if !matches!(self, Self::Go) {
+            use_system_python(&site);
+        }
         site
     }
 
@@ -97,7 +106,7 @@ impl Solution {
 
             let symptoms = shows.as_deref().map_or(SYMPTOMS.to_vec(), |symptom| vec![symptom]);
             let is_caught = ended.code == 1
-                && ended.text.contains("Hint: ")
+                && ended.text.contains("This part looks for ")
                 && symptoms.iter().any(|symptom| ended.after("  0/").contains(symptom))
                 && !TYPOS.iter().any(|typo| ended.text.contains(typo));
             if !is_caught {
@@ -110,12 +119,14 @@ impl Solution {
 
 fn score(site: &Site, arguments: &str) -> Ended {
     let seed = std::env::var("PROJECT_SEED").unwrap_or_else(|_| "1".to_owned());
-    site.line(&format!("project score {arguments} --first-seed {seed} --shrink-for 0s"))
+    // The build of the tests is hardly optimized.
+    let flags = format!("--first-seed {seed} --shrink-for 0s --time-limit 15m");
+    site.line(&format!("project score {arguments} {flags}"))
 }
 
 #[test]
 fn every_mistake_applies_to_its_solution() {
-    for solution in [Solution::Python, Solution::Go] {
+    for solution in [Solution::Python, Solution::Go, Solution::PreVote] {
         for mistake in solution.mistakes().values() {
             let mut files = BTreeMap::new();
             for Edit { file, find, replace } in [&mistake.edit].into_iter().chain(&mistake.also) {
@@ -160,6 +171,19 @@ fn the_solution_in_python_has_all_points() {
 #[ignore = "nightly, needs Go and Node.js and Java"]
 fn the_solution_in_go_has_all_points() {
     Solution::Go.assert_all_points(&["1", "2", "3", "4", "5", "6"]);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn other_designs_have_all_points() {
+    Solution::PreVote.assert_all_points(&["4", "5"]);
+    Solution::Paxos.assert_all_points(&["4"]);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn typical_mistakes_with_pre_vote_lose_points() {
+    Solution::PreVote.assert_mistakes_lose_points(|_| true);
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub enum Cause {
     Exited(Endpoint),
     /// A node neither reads nor answers.
     Hangs,
+    /// A node loops, floods the network, or exceeds the budget of the run.
+    RunsAway,
     /// Any other.
     Other,
 }

@@ -234,6 +234,12 @@ impl<'a> Topology<'a> {
     pub fn is_hermetic(self) -> bool {
         self.system.node_command().is_some() && self.parameter("hermetic") == Some(&true.into())
     }
+
+    /// Whether the nodes are programs whose run ends once it has become too costly.
+    #[must_use]
+    pub fn has_budget(self) -> bool {
+        self.system.node_command().is_some() && self.parameter("budget") == Some(&true.into())
+    }
 }
 
 impl<'a> Scope<'a> {

@@ -97,6 +97,7 @@ fn limits(text: &mut String, limits: Limits) -> fmt::Result {
         ("median_latency", limits.median_latency.map(length)),
         ("max_latency", limits.max_latency.map(length)),
         ("max_outage", limits.max_outage.map(length)),
+        ("max_election", limits.max_election.map(length)),
     ];
 
     writeln!(text, "\n[limits]")?;

@@ -33,7 +33,7 @@ pub(super) const MAJORITY_SERVES: Entry = Entry {
 };
 
 /// The limits on the statistics of a run.
-pub(super) const LIMITS: [Entry; 5] = [PROGRESS, AVAILABILITY, MESSAGES, LATENCY, OUTAGE];
+pub(super) const LIMITS: [Entry; 6] = [PROGRESS, AVAILABILITY, MESSAGES, LATENCY, OUTAGE, ELECTION];
 
 const MAELSTROM: &str = "Maelstrom's statistic (Kingsbury, github.com/jepsen-io/maelstrom).";
 
@@ -89,4 +89,16 @@ pub(crate) const OUTAGE: Entry = Entry {
     source: "Specific to Splitbrain.",
     needs: "At least one operation.",
     evidence: "The start and the end of the longest such period.",
+};
+
+pub(crate) const ELECTION: Entry = Entry {
+    name: "election_limit",
+    summary: "A majority soon has a leader, and no other nodes get one.",
+    definition: "Whenever the links between the nodes stay the same for `max_election` of the \
+        scenario's [limits], a majority that reach each other has the latest leader by then. A \
+        node that is cut off from most others wins no election after the first second.",
+    source: "The elections of Ongaro and Ousterhout, In search of an understandable consensus \
+        algorithm (2014), 5.2.",
+    needs: "One group of nodes that report their leaders, and no messages that are a second late.",
+    evidence: "The nodes without a leader, or the report of the leader without a majority.",
 };

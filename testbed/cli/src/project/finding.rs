@@ -1,0 +1,161 @@
+//! What a student gets to see of a failed run: its reason, a smaller run, and a page.
+
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use search::batch::{RunnerConfig, run_all};
+use search::planner::Planner;
+use search::shrink::{Options, main_symptom, shrink};
+use testbed::error::Error;
+use testbed::judge::Judge;
+use testbed::output::report::Report;
+use testbed::output::run_dir::{self, Reproduction};
+use testbed::plan::Plan;
+use testbed::run::result::{Cause, Failure, RunResult, SeedReport, Symptom};
+use testbed::run::runner::Batch;
+use testbed::run::stacks;
+use testbed::spec::scenario::{Scenario, ScenarioFile};
+
+use super::Scorer;
+
+/// A run of a part.
+pub(crate) struct Run {
+    /// The file that repeats it.
+    pub(super) file: ScenarioFile,
+    pub(super) report: SeedReport,
+    /// Present if the node has run away, since such a run is too costly to repeat for its page.
+    pub(super) runaway: Option<Box<RunResult>>,
+}
+
+impl Run {
+    pub(super) fn new(plan: &Plan, report: SeedReport, result: RunResult) -> Self {
+        let runs_away = report.failures.iter().any(|failure| {
+            matches!(
+                failure,
+                Failure::Misbehaved { cause: Cause::RunsAway, .. }
+                    | Failure::NotReady { cause: Cause::RunsAway, .. }
+            )
+        });
+        let file = Scenario::clone(&plan.scenario).into();
+        Self { file, report, runaway: runs_away.then(|| Box::new(result)) }
+    }
+
+    /// Whether a node has looped, flooded the network, or exceeded the budget.
+    pub(super) fn runs_away(&self) -> bool {
+        self.runaway.is_some()
+    }
+
+    /// What is wrong with it, in a line.
+    pub(super) fn reason(&self) -> String {
+        let summary = summary(&self.file, &self.report);
+        let guarantees = &summary.batches[0].guarantees;
+        let unexpected = || guarantees.iter().filter(|row| !row.outcome.is_success());
+
+        // The verdicts on a run that was cut short would only distract.
+        let violated = unexpected().find(|row| row.violated > 0).filter(|_| !self.runs_away());
+        let reason = if let Some(violated) = violated {
+            format!("{} is violated: {}", violated.guarantee, violated.why.as_deref().unwrap_or(""))
+        } else if let Some(failure) = self.report.failures.first() {
+            failure.reason()
+        } else if let Some(unknown) = unexpected().next() {
+            format!("{} is unknown: {}", unknown.guarantee, unknown.why.as_deref().unwrap_or(""))
+        } else {
+            String::new()
+        };
+
+        reason.lines().next().unwrap_or_default().trim_end_matches([':', ' ']).to_owned()
+    }
+}
+
+impl Scorer<'_> {
+    /// Writes the scenario that a search has drawn, so that `replay` can repeat its run.
+    pub(super) fn with_own_file(&self, run: Run) -> Result<Run, Error> {
+        let path = self.out.join(format!("{}-failed.toml", run.file.scenario.id));
+        run_dir::write_file(&path, &run.file.to_toml())?;
+
+        let mut file = self.sut.load(&path)?;
+        file.scenario.id.clone_from(&run.file.scenario.id);
+        Ok(Run { file, ..run })
+    }
+
+    /// Shrinks a failed run for at most this time, and writes the result with its page. Returns its
+    /// summary and the path of the page.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub(crate) fn smallest(&self, run: Run, time: Duration) -> Result<(String, PathBuf), Error> {
+        let Run { mut file, mut report, runaway } = run;
+        let mut text = String::new();
+
+        if let Some(mut result) = runaway {
+            let scenario = &file.scenario;
+            stacks::add(&self.backend, scenario, &mut report, &mut result, None);
+
+            let judgement = Judge::of(scenario).run(&report);
+            let again = Reproduction::Replayed;
+            let dir = run_dir::write(self.out, scenario, &report, &result, &judgement, &again)?;
+            if let Some(stacks) = &result.stacks {
+                report.stacks = stacks::directions(stacks, &dir);
+            }
+        } else {
+            let mut seed = report.seed;
+            if let Some(shrunk) = self.shrunk(&file, &report, time)? {
+                (text, file, seed) = shrunk;
+            }
+            report = self.run_and_keep(&file, seed)?;
+        }
+
+        text += &summary(&file, &report).to_string();
+        Ok((text, run_dir::write_page(self.out, &file.scenario, report.seed)?))
+    }
+
+    /// A line about a smaller run with the same failure, its file and its seed.
+    fn shrunk(
+        &self,
+        file: &ScenarioFile,
+        report: &SeedReport,
+        time: Duration,
+    ) -> Result<Option<(String, ScenarioFile, u64)>, Error> {
+        // Every run that is small enough misses a limit.
+        let symptom = main_symptom(&file.scenario, report)
+            .filter(|symptom| !matches!(symptom, Symptom::Violated(check, _) if check.is_limit()));
+        if symptom.is_none() || time.is_zero() {
+            return Ok(None);
+        }
+
+        let end = Instant::now() + time;
+        let go_on = |_| {
+            if Instant::now() < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        let options = Options { symptom, runs_max: None, makes_test: false };
+        let mut file = file.clone();
+        file.scenario.limits = Default::default();
+
+        let plan = Planner::new(&self.backend, &file).plan(report.seed);
+        let shrunk = match shrink(&self.backend, &plan, options, &go_on) {
+            // The summary of the whole run then says where a second one differs.
+            Err(Error::NotRepeatable { .. } | Error::NothingToShrink { .. }) => return Ok(None),
+            shrunk => shrunk?,
+        };
+
+        let path = self.out.join(format!("{}-smallest.toml", file.scenario.id));
+        run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
+        let line =
+            format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());
+        Ok(Some((line, self.sut.load(&path)?, shrunk.seed)))
+    }
+
+    fn run_and_keep(&self, file: &ScenarioFile, seed: u64) -> Result<SeedReport, Error> {
+        let batch = Batch { file: file.clone(), seeds: vec![seed] };
+        let out = Some(self.out.to_owned());
+        let config = RunnerConfig { jobs: 1, out, keep_all: true, again: Reproduction::Replayed };
+        Ok(run_all(&self.backend, &[batch], &config, &|_, _| {})?.remove(0).remove(0))
+    }
+}
+
+/// The summary of a single run.
+fn summary(file: &ScenarioFile, report: &SeedReport) -> Report {
+    let batch = Batch { file: file.clone(), seeds: vec![report.seed] };
+    Report::of_runs(&[batch], &[vec![report.clone()]], &Reproduction::Replayed)
+}
