@@ -28,6 +28,7 @@ const REFERENCE: &[(&str, &str)] = book_pages![
     "report.md",
     "scenarios.md",
     "soak.md",
+    "stacks.md",
     "virtual-disks.md",
     "virtual-time.md",
     "workloads.md",
