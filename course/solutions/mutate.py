@@ -164,10 +164,13 @@ def main():
         if first_failure(mutant, options, [mutant.calm_part]):
             continue
 
-        others = [part for part in parts_of(mutant.stage) if part != mutant.calm_part]
-        failure = first_failure(mutant, options, others)
-        kinds = [kind for kind in ("harmless", "missed") if mutant.name in known.get(kind, {})]
-        result = "caught" if failure else kinds[0] if kinds else "unread"
+        # A harmless mutant would cost a whole stage, and say nothing about the scorer.
+        if mutant.name in known["harmless"]:
+            result, failure = "harmless", None
+        else:
+            others = [part for part in parts_of(mutant.stage) if part != mutant.calm_part]
+            failure = first_failure(mutant, options, others)
+            result = "caught" if failure else "missed" if mutant.name in known["missed"] else "unread"
         counts[result] += 1
         print(f"{result:8}  {mutant.name}\n          {failure or ''}".rstrip(), flush=True)
 

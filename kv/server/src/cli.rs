@@ -155,7 +155,8 @@ pub fn main(engines: &[EngineKind]) -> ExitCode {
     let threads = arguments.threads();
     let mut builder =
         if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
-    // A node keeps its threads for the disk, since the system may have none when it needs one again.
+    // A node keeps its threads for the disk, since the system may have none when it needs one
+    // again.
     builder.thread_keep_alive(KEEP_THREADS_FOR);
     match builder.worker_threads(threads).enable_all().build() {
         Ok(runtime) => runtime.block_on(run(arguments)),

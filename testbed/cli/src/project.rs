@@ -6,6 +6,7 @@
 //! (`project/score.rs`). From stage 3 on, the last parts draw their faults (`project/search.rs`).
 //! The first failure is shrunk, and gets a page (`project/finding.rs`).
 
+mod allowance;
 mod finding;
 mod pages;
 mod score;
@@ -23,7 +24,9 @@ use serde::Deserialize;
 use testbed::error::Error;
 use testbed::spec::system::{NodeCommand, System};
 
-pub(crate) use self::score::{Allowance, Scorer, Unscored};
+pub(crate) use self::allowance::Allowance;
+pub(crate) use self::finding::Reporter;
+pub(crate) use self::score::{Scorer, Unscored};
 pub(crate) use self::text::{Table, next_step};
 
 static STAGES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/project");

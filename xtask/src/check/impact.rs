@@ -13,6 +13,7 @@ use grader::files::root;
 const SHARED: &[(&str, &[&str])] = &[
     (".ci/", &["xtask"]),
     (".github/", &["splitbrain", "xtask"]),
+    ("README.md", &["splitbrain"]),
     ("action.yml", &["splitbrain"]),
     ("checker/test", &["splitbrain"]),
     ("checker/tests/it/browser/", &["model"]),

@@ -10,7 +10,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
@@ -29,7 +28,8 @@ const BYTES_MAX: u64 = 64 << 20;
 /// versions that this machine has.
 const LEFT_OUT: [&str; 5] = [".git", "Cargo.lock", "runs", "stages", "target"];
 
-/// The scorer limits its own processor time. On a busy machine, it may take this many times as long.
+/// The scorer limits its own processor time. On a busy machine, it may take this many times as
+/// long.
 const LOAD_MAX: u32 = 50;
 
 /// Where the scorer sees its results.

@@ -43,8 +43,8 @@ pub(super) fn parse_filter(text: &str) -> Option<Targets> {
     text.parse().ok().filter(|_| text.split(',').all(is_valid))
 }
 
-/// The log. A node does not wait for its reader: lines that do not fit into the queue, or that cannot
-/// be written, are dropped.
+/// The log. A node does not wait for its reader: lines that do not fit into the queue, or that
+/// cannot be written, are dropped.
 pub(super) struct Log {
     stderr: NonBlocking,
     /// Waits a moment for the last lines when it is dropped.

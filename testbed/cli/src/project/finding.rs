@@ -1,9 +1,10 @@
 //! What a student gets to see of a failed run: its reason, a smaller run, and a page.
 
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use hosts::stdio::Stdio;
 use search::batch::{RunnerConfig, run_all};
 use search::planner::Planner;
 use search::shrink::{Options, main_symptom, shrink};
@@ -15,9 +16,12 @@ use testbed::plan::Plan;
 use testbed::run::result::{Cause, Failure, RunResult, SeedReport, Symptom};
 use testbed::run::runner::Batch;
 use testbed::run::stacks;
-use testbed::spec::scenario::{Scenario, ScenarioFile};
+use testbed::spec::scenario::{Scenario, ScenarioFile, SystemUnderTest};
 
-use super::Scorer;
+use super::allowance::Allowance;
+
+/// The processor time of a run that uses up its budget.
+const RUN_MAX: Duration = Duration::from_secs(30);
 
 /// A run of a part.
 pub(crate) struct Run {
@@ -68,17 +72,16 @@ impl Run {
     }
 }
 
-impl Scorer<'_> {
-    /// Writes the scenario that a search has drawn, so that `replay` can repeat its run.
-    pub(super) fn with_own_file(&self, run: Run) -> Result<Run, Error> {
-        let path = self.out.join(format!("{}-failed.toml", run.file.scenario.id));
-        run_dir::write_file(&path, &run.file.to_toml())?;
+/// Presents the failed runs of a student's node.
+pub(crate) struct Reporter<'a> {
+    pub(crate) sut: &'a SystemUnderTest,
+    pub(crate) backend: &'a Stdio,
+    pub(crate) allowance: &'a Allowance,
+    /// The directory of the failed runs.
+    pub(crate) out: &'a Path,
+}
 
-        let mut file = self.sut.load(&path)?;
-        file.scenario.id.clone_from(&run.file.scenario.id);
-        Ok(Run { file, ..run })
-    }
-
+impl Reporter<'_> {
     /// Shrinks a failed run for at most this time, and writes the result with its page. Returns its
     /// summary and the path of the page.
     ///
@@ -90,7 +93,9 @@ impl Scorer<'_> {
 
         if let Some(mut result) = runaway {
             let scenario = &file.scenario;
-            stacks::add(&self.backend, scenario, &mut report, &mut result, None);
+            if self.has_time() {
+                stacks::add(self.backend, scenario, &mut report, &mut result, None);
+            }
 
             let judgement = Judge::of(scenario).run(&report);
             let again = Reproduction::Replayed;
@@ -120,20 +125,24 @@ impl Scorer<'_> {
         // Every run that is small enough misses a limit.
         let symptom = main_symptom(&file.scenario, report)
             .filter(|symptom| !matches!(symptom, Symptom::Violated(check, _) if check.is_limit()));
-        if symptom.is_none() || time.is_zero() {
+        if symptom.is_none() || time.is_zero() || !self.has_time() {
             return Ok(None);
         }
 
         let end = Instant::now() + time;
         let go_on = |_| {
-            if Instant::now() < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if Instant::now() < end && self.has_time() {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         };
         let options = Options { symptom, runs_max: None, makes_test: false };
         let mut file = file.clone();
         file.scenario.limits = Default::default();
 
-        let plan = Planner::new(&self.backend, &file).plan(report.seed);
-        let shrunk = match shrink(&self.backend, &plan, options, &go_on) {
+        let plan = Planner::new(self.backend, &file).plan(report.seed);
+        let shrunk = match shrink(self.backend, &plan, options, &go_on) {
             // The summary of the whole run then says where a second one differs.
             Err(Error::NotRepeatable { .. } | Error::NothingToShrink { .. }) => return Ok(None),
             shrunk => shrunk?,
@@ -146,11 +155,16 @@ impl Scorer<'_> {
         Ok(Some((line, self.sut.load(&path)?, shrunk.seed)))
     }
 
+    /// Whether the stage's allowance covers any further run.
+    fn has_time(&self) -> bool {
+        self.allowance.left() > RUN_MAX
+    }
+
     fn run_and_keep(&self, file: &ScenarioFile, seed: u64) -> Result<SeedReport, Error> {
         let batch = Batch { file: file.clone(), seeds: vec![seed] };
         let out = Some(self.out.to_owned());
         let config = RunnerConfig { jobs: 1, out, keep_all: true, again: Reproduction::Replayed };
-        Ok(run_all(&self.backend, &[batch], &config, &|_, _| {})?.remove(0).remove(0))
+        Ok(run_all(self.backend, &[batch], &config, &|_, _| {})?.remove(0).remove(0))
     }
 }
 

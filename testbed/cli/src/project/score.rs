@@ -10,8 +10,6 @@ use checker::Verdict;
 use checker::maelstrom::Promise;
 use checker::text::shortened;
 use hosts::stdio::Stdio;
-use procfs_core::FromRead as _;
-use procfs_core::process::Stat;
 use search::fit::{self, MEMORY_LIMIT};
 use search::planner::Planner;
 use search::pool::{cores, map_until};
@@ -25,14 +23,12 @@ use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::spec::scenario::{Draws, FaultKind, Scenario, ScenarioFile, SystemUnderTest};
 use testbed::workload::{Check, WorkloadKind};
 
+use super::allowance::Allowance;
 use super::finding::Run;
 use super::{Part, STAGES_DIR, Stage};
 
-/// Maximum number of runs at the same time. Each may use up its budget.
+/// Maximum number of runs at the same time. The allowance must cover the budgets of all of them.
 const JOBS_MAX: usize = 3;
-
-/// The processor time of those runs, and of one more for the stacks.
-const RESERVE: Duration = Duration::from_secs(40);
 
 /// Limits of a scenario that a student writes.
 const BREAK_NODES: u16 = 3;
@@ -45,37 +41,13 @@ const FAILURE_MAX: usize = 240;
 /// The name of error 10 in a history. A starter replies with it to each request that it lacks.
 const NOT_SUPPORTED: &str = "not-supported";
 
-/// The processor time that a stage may take, in this process and in those that it has started.
-pub(crate) struct Allowance {
-    /// No run starts after this processor time.
-    end: Duration,
-}
-
-impl Allowance {
-    /// An allowance of this much time from now on.
-    pub(crate) fn new(time: Duration) -> Self {
-        Self { end: processor_time() + time - RESERVE.min(time / 4) }
-    }
-
-    fn is_used_up(&self) -> bool {
-        processor_time() > self.end
-    }
-}
-
-/// The processor time of this process, and of its children that have ended.
-fn processor_time() -> Duration {
-    let stat = Stat::from_file("/proc/self/stat").expect("virtual time needs /proc, too");
-    let ticks = stat.utime + stat.stime + (stat.cutime + stat.cstime).unsigned_abs();
-    Duration::from_millis(1000 * ticks / rustix::param::clock_ticks_per_second())
-}
-
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
     pub(crate) stage: &'a Stage,
     pub(crate) sut: &'a SystemUnderTest,
     pub(crate) backend: Stdio,
     pub(crate) first_seed: u64,
-    pub(crate) allowance: Allowance,
+    pub(crate) allowance: &'a Allowance,
     /// The directory of the failed runs.
     pub(crate) out: &'a Path,
 }
@@ -200,6 +172,16 @@ impl Scorer<'_> {
         Ok(failed.map(|run| self.with_own_file(run)).transpose()?)
     }
 
+    /// Writes the scenario that a search has drawn, so that `replay` can repeat its run.
+    fn with_own_file(&self, run: Run) -> Result<Run, Error> {
+        let path = self.out.join(format!("{}-failed.toml", run.file.scenario.id));
+        run_dir::write_file(&path, &run.file.to_toml())?;
+
+        let mut file = self.sut.load(&path)?;
+        file.scenario.id.clone_from(&run.file.scenario.id);
+        Ok(Run { file, ..run })
+    }
+
     /// Runs plans, up to the first run for which `is_last` holds. The number of cores and their
     /// speed have no effect on the result.
     fn run_until(
@@ -208,10 +190,10 @@ impl Scorer<'_> {
         is_last: impl Fn(&Run) -> bool + Sync,
     ) -> Result<Vec<Run>, Unscored> {
         let run = |plan: Plan| {
+            let (report, result) = run_plan(&self.backend, &plan);
             if self.allowance.is_used_up() {
                 return Err(Unscored::OutOfTime);
             }
-            let (report, result) = run_plan(&self.backend, &plan);
             check_not_aborted(&report)?;
             Ok(Run::new(&plan, report, result))
         };

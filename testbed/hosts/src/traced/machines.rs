@@ -45,7 +45,7 @@ use crate::host::{Connecting, Hardware, Hosts, LinkChange, State, Stream, assert
 
 /// What a run of nodes with the parameter `budget` may cost. The longest runs of the course take a
 /// fraction of it.
-const BUDGET: tracer::Budget = tracer::Budget { calls: 500_000, time: Duration::from_secs(10) };
+const BUDGET: tracer::Budget = tracer::Budget { calls: 500_000, time: Duration::from_secs(30) };
 
 /// The machines of a cluster and of its clients. The fields are dropped in this order.
 pub(super) struct Machines {

@@ -16,7 +16,7 @@ use testbed::spec::scenario::SystemUnderTest;
 use crate::cli::selection::saved_runs;
 use crate::cli::{print, runs_dir};
 use crate::project::{
-    self, Allowance, Language, Manifest, STAGES_DIR, Scorer, Stage, Table, Unscored,
+    self, Allowance, Language, Manifest, Reporter, STAGES_DIR, Scorer, Stage, Table, Unscored,
 };
 
 #[derive(Subcommand)]
@@ -129,7 +129,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
         ..SystemUnderTest::new(system)
     };
     let backend = Stdio { is_virtual: true, ..Stdio::default() };
-    let allowance = Allowance::new(flags.time_limit);
+    let allowance = &Allowance::new(flags.time_limit);
     let scorer = Scorer { stage: &stage, sut: &sut, backend, first_seed, allowance, out: &out };
 
     print(&format!("Stage {}: {}\n", stage.number, stage.title));
@@ -141,7 +141,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
             if parts.len() == first {
                 print(&table.heading(milestone));
             }
-            let scored = match scorer.score(part, &parts) {
+            let scored = match allowance.enforce(|| scorer.score(part, &parts)) {
                 Ok(scored) => scored,
                 Err(Unscored::OutOfTime) => return Ok(out_of_time(flags.time_limit)),
                 Err(Unscored::Error(error)) => return Err(error),
@@ -161,7 +161,8 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     write_file(&result, &format!("{total:#}\n"))?;
 
     if let Some(run) = parts.iter_mut().find_map(|part| part.run.take()) {
-        let (text, page) = scorer.smallest(run, flags.shrink_for)?;
+        let reporter = Reporter { sut: &sut, backend: &scorer.backend, allowance, out: &out };
+        let (text, page) = reporter.smallest(run, flags.shrink_for)?;
         print(&format!("\n{text}    page: {}\n", page.display()));
         if manifest.needs_build() {
             let build = format!("splitbrain project build {}", stage.number);
