@@ -121,7 +121,9 @@ fn mistakes_are_usage_errors() {
 fn command_that_meets_no_fault_is_inconclusive() {
     let site = store();
     site.write("late.toml", "name = 'x'\n[[fault]]\nat = '5s'\nkill = 'all'");
-    site.line("run late.toml -s store.toml -- ./test.sh").explains(3, &[]);
+    site.line("run late.toml -s store.toml --judge throughout -- ./test.sh").explains(3, &[]);
+    // As the load, it is repeated until the fault comes.
+    site.line("run late.toml -s store.toml -- ./test.sh").assert(0, &[]);
     site.line("run late.toml -s store.toml -- sleep 6").explains(3, &[]);
     site.line("soak -s store.toml --runs 3 --start 1 -- true").explains(3, &[]);
 

@@ -377,11 +377,11 @@ fn worker_that_gives_up_with_success_is_no_job() {
 fn upgrade_replaces_the_image_and_keeps_the_volume() {
     let site = site(&["redis", "shell"]);
     let system = r#"
-parameters.name = "shell"
+parameters.base = "shell"
 client = { builtin = "redis", address = "{ip}:6379" }
 
 [kinds.db]
-image = "splitbrain-test/{name}"
+image = "splitbrain-test/{base}"
 container.volumes = ["data:/data"]
 container.command = ["sh", "-c", """
   if test -e /usr/local/bin/redis-entrypoint.sh; then echo the new image; fi
@@ -389,7 +389,7 @@ container.command = ["sh", "-c", """
 "#;
     site.write("system.toml", system);
     site.line(
-        "replay rolling-upgrade -s system.toml --upgrade name=redis -w set --seed 1 --report",
+        "replay rolling-upgrade -s system.toml --upgrade base=redis -w set --seed 1 --report",
     )
     .assert(0, &[]);
     site.shell("grep -r 'the new image' runs --include '*.jsonl'").assert(0, &[]);

@@ -69,7 +69,7 @@ fn drawn_scenarios_are_valid_and_have_every_tolerated_kind() {
 /// The fields of faults and workloads that no seed of a real program draws, with the reasons.
 const NEVER_DRAWN: [(&str, &str); 5] = [
     ("when clone where", "the simulator draws them, since they need its events or machines"),
-    ("files levels convergence recovery_timeout timeout", "only a user can state them"),
+    ("files levels convergence recovery_timeout timeout judge", "only a user can state them"),
     ("script skip", "shrinking writes them"),
     ("pace", "the survey measures it"),
     ("parameters", "`upgrades.rs` draws them, since they need a second version"),

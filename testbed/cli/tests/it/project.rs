@@ -141,7 +141,7 @@ fn elections_alone_earn_the_first_milestone() {
     let score = "project score 4 --milestone elections --shrink-for 0s";
     site.line(score).assert(0, &["10/10", "Next: milestone 2, log"]);
 
-    replace(&site, "stage4.py", "elif time.monotonic() > self.deadline:", "elif self.term == 0:");
+    replace(&site, "stage4.py", "> self.deadline:", "> self.deadline and not self.leader:");
     site.line(score).assert(1, &["election_limit is violated"]);
 }
 

@@ -151,7 +151,7 @@ fn every_engine_survives_power_losses_while_slots_move() {
 fn engine_of_another_crate_survives_power_losses() {
     let site = site();
     site.install("kv-flat");
-    site.line("run engines.toml --system kv --set program=kv-flat --set engine=flat --seed 1")
+    site.line("run engines.toml -s kv --set program=kv-flat --set flags=--engine=flat --seed 1")
         .assert(0, &["in virtual time"]);
 }
 
