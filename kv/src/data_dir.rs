@@ -52,7 +52,7 @@ pub enum DataDirError {
     )]
     Newer { dir: String, format: u32 },
     #[error(
-        "the file `{IDENTITY}` in {dir} is unreadable: {source}; restore the directory from a copy, or choose another directory"
+        "the file `{IDENTITY}` in {dir} is unreadable: {source}; restore the directory from a copy, or start the node on an empty one, which its shard then fills"
     )]
     Unreadable { dir: String, source: serde_json::Error },
     /// The directory has files but no identity.

@@ -63,7 +63,8 @@ pub enum OpenError {
     #[error("cannot read {FILE} in {dir}: {error}")]
     Io { dir: String, error: io::Error },
     #[error(
-        "{FILE} in {dir} is damaged: its checksum or its format is wrong; restore it from a backup"
+        "{FILE} in {dir} is damaged: its checksum or its format is wrong; move it away, and \
+         rebuild it with `kv admin restore-records` from the directories of all nodes"
     )]
     Damaged { dir: String },
 }

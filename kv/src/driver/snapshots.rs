@@ -17,6 +17,7 @@
 //! snapshot. The snapshots of two members may have different bytes, even if they cover the same
 //! entries.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kv_core::{Body, Epoch, Event, Input, Message, NodeId, Version};
@@ -63,6 +64,11 @@ pub(super) struct Offer {
     pub(super) snapshot: snapshot::Snapshot,
     file: Arc<dyn File>,
     pub(super) last_asked: Instant,
+    /// The followers to which its last chunk was sent.
+    sent_to: BTreeSet<NodeId>,
+    /// Whether its file may be damaged. No receiver says so, but one that has found damage asks for
+    /// the snapshot again.
+    is_in_doubt: bool,
 }
 
 /// A snapshot that this node is fetching.
@@ -216,19 +222,21 @@ impl Driver {
         self.snapshots.is_wanted = true;
     }
 
-    /// Starts to write a snapshot, if one is needed. Returns whether it did.
+    /// Starts to write a snapshot if one is needed, or to verify the offered one. Returns whether
+    /// it did.
     pub(super) fn write_wanted_snapshot(&mut self) -> bool {
-        if !std::mem::take(&mut self.snapshots.is_wanted) {
-            return false;
-        }
+        let mut is_wanted = std::mem::take(&mut self.snapshots.is_wanted);
+        let mut in_doubt = None;
+        if let Some(offered) = &mut self.snapshots.offered {
+            // Unless the engine has changed since, a new snapshot would be the same.
+            is_wanted &= offered.snapshot.at != self.store.durable().names.end();
 
-        // The engine has not changed since the offered snapshot, so a new one would be the same.
-        if let Some(offered) = &self.snapshots.offered
-            && offered.snapshot.at == self.store.durable().names.end()
-        {
-            let at = offered.snapshot.at;
-            let file = Arc::clone(&offered.file);
-            self.snapshots.hand_out(at, &file);
+            let is_asked = !self.snapshots.asked.is_empty();
+            if !is_wanted && (std::mem::take(&mut offered.is_in_doubt) || is_asked) {
+                in_doubt = Some((offered.snapshot.clone(), Arc::clone(&offered.file)));
+            }
+        }
+        if !is_wanted && in_doubt.is_none() {
             return false;
         }
 
@@ -240,6 +248,12 @@ impl Driver {
         let engine = Arc::clone(self.store.engine());
         let file_system = Arc::clone(&self.jobs.file_system);
         self.jobs.start(move || {
+            if let Some((snapshot, file)) = in_doubt
+                && snapshot::is_intact(file)
+            {
+                return Ok(JobResult::Written(snapshot));
+            }
+
             match snapshot::write(engine.as_ref(), file_system.as_ref(), name_of, reserve) {
                 Err(StoreError::NoSpace { .. }) => Ok(JobResult::NoSpace),
                 written => written.map(JobResult::Written),
@@ -259,7 +273,13 @@ impl Driver {
 
         let file = file_system.open(&snapshot.name).map_err(io("open a snapshot"))?;
         self.snapshots.hand_out(snapshot.at, &file);
-        self.snapshots.offered = Some(Offer { file, snapshot, last_asked: Instant::now() });
+        self.snapshots.offered = Some(Offer {
+            file,
+            snapshot,
+            last_asked: Instant::now(),
+            sent_to: BTreeSet::new(),
+            is_in_doubt: false,
+        });
         Ok(())
     }
 
@@ -283,6 +303,14 @@ impl Driver {
         let part_bytes = self.config.store.part_bytes.min(bytes_max);
         let bytes = snapshot::chunk(offered.file.as_ref(), position, part_bytes)
             .map_err(io("read a snapshot"))?;
+
+        let begins_again = position == 0 && offered.sent_to.remove(&to);
+        let is_last = position + bytes.len() as u64 >= offered.snapshot.bytes;
+        let is_cut_off = !is_last && bytes.len() < part_bytes;
+        offered.is_in_doubt |= begins_again || is_cut_off;
+        if is_last {
+            offered.sent_to.insert(to);
+        }
 
         let chunk = SnapshotChunk::new(at, position, bytes);
         let reply = PeerMessage::SnapshotChunk { epoch, chunk, client_rate: self.client_rate() };

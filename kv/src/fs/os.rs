@@ -120,8 +120,8 @@ fn inode_at(path: &Path) -> io::Result<Inode> {
 
 /// The error for a file that no restart would find. The kernel syncs it without complaint.
 fn vanished() -> io::Error {
-    let why = "it was deleted or moved while the node was running; put it back, or let the shard \
-               repair the node at its next start";
+    let why = "it was deleted or moved while the node was running; put it back, or start the node \
+               again, which then repairs itself or names the repair";
     io::Error::new(io::ErrorKind::NotFound, why)
 }
 
@@ -183,6 +183,10 @@ impl FileSystem for OsFileSystem {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        if let Some((dir, _)) = to.split_once('/') {
+            self.real_dir(dir)?;
+        }
+
         let path = self.path(from);
         fs::rename(&path, self.path(to)).map_err(|error| at(&path, &error))
     }
@@ -208,7 +212,15 @@ impl FileSystem for OsFileSystem {
         let handle = open_file(&path)?;
         // The kernel also releases the lock when the process ends.
         handle.try_lock().map_err(|error| at(&path, &error.into()))?;
-        Ok(Box::new(LockGuard(handle)))
+        let file = LockGuard(handle);
+
+        // An operator may take the file for stale, and delete it. The lock of the directory holds
+        // even then, but a network file system may not have such locks.
+        let dir = fs::File::open(&self.dir).map_err(|error| at(&self.dir, &error))?;
+        if let Err(taken @ fs::TryLockError::WouldBlock) = dir.try_lock() {
+            return Err(at(&self.dir, &taken.into()));
+        }
+        Ok(Box::new((LockGuard(dir), file)))
     }
 
     /// The id of the machine's last boot, and the device and inode of the lock file. A copy of the
@@ -400,6 +412,30 @@ mod tests {
         let error = file_system.remove("absent").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
         assert!(error.to_string().contains("absent"), "{error}");
+    }
+
+    /// Two nodes acknowledged writes to one directory.
+    #[test]
+    fn lock_holds_although_its_file_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_system = OsFileSystem::open(dir.path()).unwrap();
+        let lock = file_system.lock().unwrap();
+        fs::remove_file(dir.path().join(LOCK_NAME)).unwrap();
+
+        assert_eq!(file_system.lock().err().unwrap().kind(), io::ErrorKind::WouldBlock);
+        drop(lock);
+        assert!(file_system.lock().is_ok());
+    }
+
+    /// `kv repair` failed if no log was left, whose copy would have created the directory.
+    #[test]
+    fn rename_creates_its_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_system = OsFileSystem::open(dir.path()).unwrap();
+        file_system.open("engine").unwrap();
+
+        file_system.rename("engine", "aside/engine").unwrap();
+        assert_eq!(file_system.list("aside").unwrap(), ["engine"]);
     }
 
     /// A node could not restart while another thread of its process was starting a program.

@@ -104,6 +104,13 @@ pub fn write(
     Ok(Snapshot { at, name, bytes: out.end })
 }
 
+/// Whether the file of a snapshot still has what was written. It reads all of it.
+#[must_use]
+pub fn is_intact(file: Arc<dyn File>) -> bool {
+    let Ok(mut reader) = Reader::open(file, "") else { return false };
+    std::iter::from_fn(|| reader.next_frame().transpose()).all(|frame| frame.is_ok())
+}
+
 /// Appends to a file, and computes the checksum of all bytes.
 struct Writer {
     file: Arc<dyn File>,

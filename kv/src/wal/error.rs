@@ -47,7 +47,8 @@ pub enum WalError {
     )]
     MissingEntries { from: Offset, upto: Offset },
     #[error(
-        "{dir} has no log (`wal/0000000001`); check the path, or restore the whole data directory"
+        "{dir} has no log in `wal/`; check the path, restore the whole data directory, or copy the \
+         data from another member: `kv repair --from PEER {dir}`"
     )]
     NoLog { dir: String },
     #[error(

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use super::arguments::seed;
 use super::cluster_flags::{ClusterFlags, Fencing};
-use super::environment::{Service, environment_for_serve};
+use super::environment::{EMBEDDED_DIR, Service, environment_for_serve};
 use super::inspect::shard_table;
 use super::serve::serve_http;
 use super::{Exit, print, process, usage};
@@ -84,7 +84,7 @@ impl Cluster {
 
         let (stopped, stops) = mpsc::unbounded_channel();
         let mut running = BTreeMap::new();
-        let coordination = Service::embedded(&data.join("coordination"), &Timing::default())?;
+        let coordination = Service::embedded(&data.join(EMBEDDED_DIR), &Timing::default())?;
         for (index, config) in configs.into_iter().enumerate() {
             let id = config.id;
             let http_port = http_ports.get(index).copied();

@@ -61,11 +61,16 @@ const NO_ENGINE: &str = "the directory has no engine yet; a node creates it at i
 
 /// Opens an existing directory. Does not create one.
 pub(super) fn open(dir: &Path) -> anyhow::Result<Arc<dyn FileSystem>> {
-    // `kv serve` keeps the node's files in this subdirectory. The user may name either one.
-    let below = dir.join("node");
-    let dir = if below.is_dir() { &below } else { dir };
+    let dir = node_dir(dir);
     ensure!(dir.is_dir(), "there is no directory {}", dir.display());
-    Ok(Arc::new(environment::open(dir)?))
+    Ok(Arc::new(environment::open(&dir)?))
+}
+
+/// The directory of a node's files. `kv serve` keeps them in a subdirectory of `--data`, and the
+/// user may name either one.
+pub(super) fn node_dir(dir: &Path) -> PathBuf {
+    let below = dir.join("node");
+    if below.is_dir() { below } else { dir.to_owned() }
 }
 
 /// Opens a directory that may be empty or missing, with the layout that `kv serve --data` creates.

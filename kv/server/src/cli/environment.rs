@@ -18,6 +18,9 @@ use kv::transport::GrpcTransport;
 
 use super::log::LoggedEvents;
 
+/// Name of the embedded service's directory, beside those of its nodes.
+pub(super) const EMBEDDED_DIR: &str = "coordination";
+
 /// The coordination service of real nodes.
 pub(super) enum Service {
     /// Runs in this process, which must stop when its disk fails.
@@ -46,7 +49,7 @@ impl Service {
         Ok(Self::ZooKeeper(if must_be_private { zookeeper.only_private() } else { zookeeper }))
     }
 
-    fn coordination(&self) -> Arc<dyn Coordination> {
+    pub(super) fn coordination(&self) -> Arc<dyn Coordination> {
         match self {
             Self::Embedded(service) => Arc::new(service.clone()),
             Self::ZooKeeper(service) => Arc::new(service.clone()),

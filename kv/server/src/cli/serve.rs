@@ -33,7 +33,7 @@ use tracing::{info, warn};
 use super::arguments::{self, seed};
 use super::cluster_flags::ClusterFlags;
 use super::config::{CheckedConfig, ConfigFile, CoordinationKind};
-use super::environment::{Service, environment_for_serve};
+use super::environment::{EMBEDDED_DIR, Service, environment_for_serve};
 use super::events::{EventFile, MessageFile};
 use super::log::{self, Log};
 use super::process::{self, StopRequests};
@@ -292,7 +292,7 @@ impl Process {
         let access = from_source(loaded.access, config.node.source_address);
 
         let service = match &zookeeper {
-            None => Service::embedded(&data.join("coordination"), &node.timing)?,
+            None => Service::embedded(&data.join(EMBEDDED_DIR), &node.timing)?,
             Some(servers) => {
                 let auth_file = config.coordination.auth_file.as_deref();
                 Service::zookeeper(servers, auth_file, needs_private_records, &node.timing)?

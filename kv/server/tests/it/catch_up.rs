@@ -70,6 +70,25 @@ fn damage(file: &Path) {
     std::fs::write(file, bytes).unwrap();
 }
 
+/// The writer offered the damaged file for ever, to followers and to `kv repair`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_snapshot_is_written_again() {
+    let mut shard = Shard::start(EngineKind::REDB).await;
+    shard.write(&mut shard.client(), 0, 200).await;
+    shard.converge().await;
+
+    let [writer, broken, _] = shard.roles().await;
+    shard.stop_node(broken).await;
+    let (files, peer) = (shard.files(broken), source(&shard.addresses[writer]));
+    let options = engine::EngineConfig::default();
+    repair(&files, &peer, None, None, EngineKind::BUILT_IN, options).await.unwrap();
+
+    let names = shard.files(writer).list("").unwrap();
+    let name = names.iter().find(|name| name.starts_with("snapshot-")).unwrap();
+    damage(&shard.dir.path().join(format!("{writer}/{name}")));
+    repair(&files, &peer, None, None, EngineKind::BUILT_IN, options).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_is_damaged_before_its_tail_is_taken_from_a_peer() {
     let mut shard = Shard::start(EngineKind::REDB).await;

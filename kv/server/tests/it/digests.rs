@@ -17,6 +17,21 @@ async fn compare(shard: &Shard) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_have_all_lost_their_data_do_not_pass() {
+    let mut shard = Shard::start(EngineKind::MEMORY).await;
+    shard.write(&mut shard.client(), 0, 10).await;
+    for node in 0..3 {
+        shard.stop_node(node).await;
+    }
+    for node in 0..3 {
+        shard.replace_disk(node);
+        shard.start_node(node).await.unwrap();
+    }
+
+    assert!(!compare(&shard).await.status.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_compared_under_load_and_the_odd_one_is_named() {
     let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();

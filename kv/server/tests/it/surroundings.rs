@@ -77,6 +77,28 @@ fn node_whose_engine_is_deleted_stops_at_the_next_checkpoint() {
     }
 }
 
+/// Regression: no command could rebuild the records of a standalone node.
+#[test]
+fn standalone_node_with_damaged_records_is_repaired_as_it_says() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let node = Served::spawn(dir.path(), &address, &[]).wait();
+    assert!(set(&address, "kept").status.success());
+    node.kill();
+
+    let records = dir.path().join("coordination/coordination.json");
+    std::fs::write(&records, "damaged").unwrap();
+    let (code, stderr) = Served::spawn(dir.path(), &address, &[]).stops();
+    assert!(refusal(code, &stderr).contains("kv admin restore-records"), "{stderr}");
+
+    std::fs::remove_file(&records).unwrap();
+    let restored = kv().args(["admin", "restore-records"]).arg(dir.path()).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+
+    let _node = Served::spawn(dir.path(), &address, &[]).wait();
+    let read = kv().args(["get", "key", "--node", &address, "--timeout", "20s"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&read.stdout).contains("kept"), "{read:?}");
+}
+
 /// Regression: the node panicked at its first message for a person.
 #[test]
 fn node_whose_output_is_closed_serves_and_stops_gracefully() {

@@ -1,11 +1,13 @@
 //! `kv admin describe` and `kv admin restore-records`: the only commands that need no running node.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use clap::Args;
-use kv::coordination::Coordination as _;
+use kv::config::Timing;
+use kv::coordination::{Coordination as _, Session};
 use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, Restored, RestoredShard, restore_records};
 use kv_core::NodeId;
@@ -17,7 +19,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cli::arguments::{self, node_id, seed};
-use crate::cli::{Exit, data, print};
+use crate::cli::environment::{EMBEDDED_DIR, Service};
+use crate::cli::{Exit, data, print, usage};
 
 /// Interval at which a restore checks whether the sessions of the nodes have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -47,7 +50,7 @@ async fn describe(directory: &Path) -> anyhow::Result<Description> {
     Ok(Description::of(&data::open(directory)?, engines::known(), seed()).await?)
 }
 
-/// Rebuild the cluster's ZooKeeper records from the nodes' data directories.
+/// Rebuild the cluster's records from the nodes' data directories.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example:
@@ -73,12 +76,13 @@ pub(super) struct RestoreRecords {
     /// Print the result without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Connect to these ZooKeeper servers and use this chroot.
+    /// Connect to these ZooKeeper servers and use this chroot. A standalone node and `kv cluster`
+    /// keep their records with their data, and need none.
     #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
-    zookeeper: ZooKeeperAddress,
+    zookeeper: Option<ZooKeeperAddress>,
     /// Authenticate to ZooKeeper with the nodes' credentials in this file (one line,
     /// USER:PASSWORD).
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", requires = "zookeeper")]
     zookeeper_auth_file: Option<PathBuf>,
     /// Time out ZooKeeper calls after this long, such as `5s`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
@@ -105,15 +109,7 @@ impl RestoreRecords {
             Lost::Nodes(self.lost.iter().copied().collect())
         };
 
-        let identity = self.zookeeper_auth_file.as_deref().map(Identity::from_file).transpose()?;
-        let service = ZooKeeper::new(self.zookeeper.clone(), identity, self.timeout);
-        let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
-            let address = &self.zookeeper;
-            anyhow!(
-                "no answer from ZooKeeper at {address}; check the address and that ZooKeeper is \
-                 running"
-            )
-        })??;
+        let session = self.connect().await?;
 
         // A stopped node counts as running until its session expires.
         let deadline = Instant::now() + self.wait;
@@ -131,6 +127,40 @@ impl RestoreRecords {
         json["dry_run"] = self.dry_run.into();
         print(&if self.json { json.to_string() } else { self.as_text(&restored) });
         Ok(Exit::Done)
+    }
+
+    /// Opens a session with the service that holds the records.
+    async fn connect(&self) -> anyhow::Result<Box<dyn Session>> {
+        let Some(address) = &self.zookeeper else {
+            let service = Service::embedded(&self.embedded_dir()?, &Timing::default())?;
+            return Ok(service.coordination().connect().await?);
+        };
+
+        let identity = self.zookeeper_auth_file.as_deref().map(Identity::from_file).transpose()?;
+        let service = ZooKeeper::new(address.clone(), identity, self.timeout);
+        let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
+            anyhow!(
+                "no answer from ZooKeeper at {address}; check the address and that ZooKeeper is \
+                 running"
+            )
+        })?;
+        Ok(session?)
+    }
+
+    /// Finds the directory of the embedded service, which lies beside those of all its nodes.
+    fn embedded_dir(&self) -> anyhow::Result<PathBuf> {
+        let beside = |source: &PathBuf| {
+            data::node_dir(source).join("..").join(EMBEDDED_DIR).canonicalize().ok()
+        };
+        let found = BTreeSet::from_iter(self.sources.iter().map(beside));
+
+        match &Vec::from_iter(found)[..] {
+            [Some(dir)] => Ok(dir.clone()),
+            _ => Err(usage(format!(
+                "these are not the directories of a standalone node or of one `kv cluster`, which \
+                 have `{EMBEDDED_DIR}` beside them; pass --zookeeper"
+            ))),
+        }
     }
 
     fn as_text(&self, Restored { cluster, nodes, lost, shards, warnings }: &Restored) -> String {

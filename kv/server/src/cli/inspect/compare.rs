@@ -69,6 +69,9 @@ async fn digests_at_one_offset(
                 Err(refusal @ kv::error::ClientError::Rejected(_)) => return Err(refusal),
                 Err(_) => None,
             };
+
+            // Members that have all lost their data are equal, too.
+            let status = status.filter(|status| !status.is_repairing);
             if let Some((digest, status)) = status.and_then(|it| Some((it.digest?, it))) {
                 by_offset.entry(status.gauges.applied).or_default().insert(status.node, digest);
             }
@@ -140,7 +143,7 @@ impl fmt::Display for Comparison {
 
         write!(f, "shard {shard}: ")?;
         match &groups[..] {
-            [] => write!(f, "no member has sent a digest")?,
+            [] => write!(f, "no member can be compared")?,
             [all] => write!(f, "the data of {} is the same at offset {offset}", list(all))?,
             [most, ..] if !odd.is_empty() => write!(
                 f,
@@ -157,7 +160,11 @@ impl fmt::Display for Comparison {
         }
 
         if !self.missing.is_empty() {
-            write!(f, "; not compared, since down, behind or busy: {}", list(&self.missing))?;
+            write!(
+                f,
+                "; not compared, since down, behind, busy or under repair: {}",
+                list(&self.missing)
+            )?;
         }
         Ok(())
     }
