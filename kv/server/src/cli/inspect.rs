@@ -137,7 +137,10 @@ impl Info {
             print(&format!("{}\n", describe(&map, &nodes, false)));
             comparisons.iter().for_each(|comparison| print(&comparison.to_string()));
         }
-        Ok(if comparisons.iter().all(Comparison::is_equal) { Exit::Done } else { Exit::Failed })
+
+        // A node that has just started knows no shards, and so nothing was compared.
+        let is_equal = !comparisons.is_empty() && comparisons.iter().all(Comparison::is_equal);
+        Ok(if is_equal { Exit::Done } else { Exit::Failed })
     }
 }
 

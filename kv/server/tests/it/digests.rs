@@ -28,7 +28,14 @@ async fn members_that_have_all_lost_their_data_do_not_pass() {
         shard.start_node(node).await.unwrap();
     }
 
-    assert!(!compare(&shard).await.status.success());
+    let at_once = compare(&shard).await;
+    assert!(!at_once.status.success(), "{at_once:?}");
+
+    for node in 0..3 {
+        shard.registered(node).await;
+    }
+    let later = compare(&shard).await;
+    assert!(!later.status.success(), "{later:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use kv::client::Client;
 use kv::credentials::Credentials;
-use kv::status::ClusterMap;
+use kv::status::{ClusterMap, ProblemKind};
 use kv_core::placement::names;
 use kv_core::{NodeId, Offset, ShardId};
 use serde_json::{Value, json};
@@ -70,8 +70,12 @@ async fn digests_at_one_offset(
                 Err(_) => None,
             };
 
-            // Members that have all lost their data are equal, too.
-            let status = status.filter(|status| !status.is_repairing);
+            // Members that have all lost their data are equal, too. One learns of its loss when it
+            // registers.
+            let status = status.filter(|status| {
+                let problem = status.own_problem.as_ref().map(|problem| problem.kind);
+                !status.is_repairing && problem != Some(ProblemKind::Unregistered)
+            });
             if let Some((digest, status)) = status.and_then(|it| Some((it.digest?, it))) {
                 by_offset.entry(status.gauges.applied).or_default().insert(status.node, digest);
             }
