@@ -82,11 +82,26 @@ struct Peers {
     rng: StdRng,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct PeerLink {
     queues: BTreeMap<Lane, mpsc::Sender<PeerMessage>>,
-    address: watch::Sender<String>,
+    address: String,
+    /// Tell each link the address. One channel would wake the links in a random order, and
+    /// simulated runs would not repeat.
+    address_senders: Vec<watch::Sender<String>>,
     state: Arc<PeerState>,
+}
+
+impl PeerLink {
+    /// Makes the links reconnect, if this is a new address.
+    fn move_to(&mut self, address: &str) {
+        if self.address != address {
+            address.clone_into(&mut self.address);
+            for sender in &self.address_senders {
+                sender.send_replace(address.to_owned());
+            }
+        }
+    }
 }
 
 /// What the links to one peer have found out.
@@ -138,12 +153,13 @@ impl GrpcTransport {
     /// Starts a link to a peer.
     fn open(&self, to: NodeId, lane: Lane, peer: &mut PeerLink, seed: u64) {
         let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
+        let (address_sender, address) = watch::channel(peer.address.clone());
         let link = Link {
             from: self.node,
             to,
             lane,
             messages,
-            address: peer.address.subscribe(),
+            address,
             access: self.access.clone(),
             cluster: self.cluster.subscribe(),
             last_error: None,
@@ -152,6 +168,7 @@ impl GrpcTransport {
         };
         tokio::spawn(link.run());
         peer.queues.insert(lane, queue);
+        peer.address_senders.push(address_sender);
     }
 }
 
@@ -165,15 +182,10 @@ impl Transport for GrpcTransport {
         peers.links.retain(|peer, _| addresses.contains_key(peer));
 
         for (peer, address) in addresses.iter().filter(|(peer, _)| **peer != self.node) {
-            if let Some(link) = peers.links.get(peer) {
-                link.address.send_if_modified(|known| {
-                    let moved = known != address;
-                    known.clone_from(address);
-                    moved
-                });
+            if let Some(link) = peers.links.get_mut(peer) {
+                link.move_to(address);
             } else {
-                let address = watch::Sender::new(address.clone());
-                let mut link = PeerLink { queues: BTreeMap::new(), address, state: Arc::default() };
+                let mut link = PeerLink { address: address.clone(), ..PeerLink::default() };
                 self.open(*peer, Lane::Control, &mut link, peers.rng.random());
                 peers.links.insert(*peer, link);
             }
