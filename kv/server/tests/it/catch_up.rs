@@ -79,7 +79,8 @@ async fn a_damaged_snapshot_is_written_again() {
 
     let [writer, broken, _] = shard.roles().await;
     shard.stop_node(broken).await;
-    let (files, peer) = (shard.files(broken), source(&shard.addresses[writer]));
+    let files = shard.files(broken);
+    let peer = source(&shard.addresses[writer]);
     let options = engine::EngineConfig::default();
     repair(&files, &peer, None, None, EngineKind::BUILT_IN, options).await.unwrap();
 

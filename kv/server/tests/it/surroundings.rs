@@ -80,7 +80,8 @@ fn node_whose_engine_is_deleted_stops_at_the_next_checkpoint() {
 /// Regression: no command could rebuild the records of a standalone node.
 #[test]
 fn standalone_node_with_damaged_records_is_repaired_as_it_says() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
     let node = Served::spawn(dir.path(), &address, &[]).wait();
     assert!(set(&address, "kept").status.success());
     node.kill();
