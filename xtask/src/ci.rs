@@ -14,7 +14,7 @@ pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
     let times = Times::new();
     if parts.contains(&Part::Lint) {
-        times.charge(Stage::Lint, lint)?;
+        times.charge(Stage::Lint, || lint().and_then(|()| compile_alone()))?;
     }
 
     let selection =
@@ -29,6 +29,12 @@ pub(crate) fn lint() -> anyhow::Result<()> {
     let mut lints = for_workspace(&["clippy", "--all-targets"])?;
     lints.args(["--", "-Dwarnings"]);
     step("lints", lints)
+}
+
+/// Compiles the test bed as `cargo splitbrain` does. In a build of the workspace, it could use a
+/// feature of a library that only another crate enables.
+fn compile_alone() -> anyhow::Result<()> {
+    step("the test bed alone", cargo(&["check", "-p", "splitbrain"]))
 }
 
 /// Runs the lints for which CI has no time, since each compiles the workspace once more.

@@ -57,9 +57,12 @@ impl Allowance {
     }
 }
 
+/// The unit of the times in `/proc`, which Linux calls `USER_HZ`.
+const TICKS_PER_SECOND: u64 = 100;
+
 /// The processor time of this process and of its descendants, whether or not they have ended.
 fn processor_time() -> Duration {
-    Duration::from_millis(1000 * ticks("self") / rustix::param::clock_ticks_per_second())
+    Duration::from_millis(1000 * ticks("self") / TICKS_PER_SECOND)
 }
 
 /// The same for any process, in clock ticks. A process that is gone counts at its parent.
