@@ -3,6 +3,9 @@
 //! A history has short names and numbers. The store also has to handle keys that are not text, many
 //! keys in one slot, and sizes at its limits, so the clients derive such data from them.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{SLOT_COUNT, slot_of};
@@ -21,6 +24,24 @@ const BINARY_END: &[u8] = b"\0\xff\n\x80";
 
 /// The number that the empty value stands for.
 const EMPTY_NUMBER: i64 = 1;
+
+/// Length of the longest number, with its sign.
+const DIGITS_MAX: usize = 20;
+
+/// For each set of bits, the last four bytes of a key that flip them in its slot, compared with
+/// four zeros. A CRC is linear, so they do not depend on the rest of the key.
+static ENDS: LazyLock<BTreeMap<u16, [u8; 4]>> = LazyLock::new(|| {
+    let slot_of_zeros = slot_of(&[0; 4]).number();
+
+    let mut ends = BTreeMap::new();
+    for end in (0..=u32::MAX).map(u32::to_le_bytes) {
+        ends.entry(slot_of(&end).number() ^ slot_of_zeros).or_insert(end);
+        if ends.len() == usize::from(SLOT_COUNT) {
+            break;
+        }
+    }
+    ends
+});
 
 /// Sizes and distribution of the data of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +84,10 @@ impl DataShape {
         }
 
         // The last four bytes are chosen so that the key hashes to the slot.
-        let mut keys = (0..=u32::MAX).map(|end| [&start[..], &end.to_le_bytes()].concat());
-        let key = keys.find(|key| slot_of(key).number() == slot);
-        key.expect("four bytes can give any checksum").into()
+        let slot_with_zeros = slot_of(&[&start[..], &[0; 4]].concat()).number();
+        start.extend(ENDS[&(slot_with_zeros ^ slot)]);
+        assert_eq!(slot_of(&start).number(), slot, "the hash of the slots is linear");
+        start.into()
     }
 
     /// The slot for the key of a name that hashes to `own_slot`.
@@ -112,7 +134,13 @@ pub(crate) fn integer(value: &[u8]) -> i64 {
         return EMPTY_NUMBER;
     }
 
-    let text = std::str::from_utf8(value.trim_ascii_start()).ok();
+    // The padding can have a megabyte, so it is compared as a whole.
+    let (padding, end) = value.split_at(value.len().saturating_sub(DIGITS_MAX));
+    if padding != b" ".repeat(padding.len()) {
+        return -1;
+    }
+
+    let text = std::str::from_utf8(end.trim_ascii_start()).ok();
     text.and_then(|text| text.parse().ok()).unwrap_or(-1)
 }
 
@@ -129,6 +157,18 @@ mod tests {
         assert_eq!(slot_of(&key), slot_of(name.as_bytes()));
         assert!(std::str::from_utf8(&key).is_err());
         assert_eq!(key_name(&key), name);
+    }
+
+    #[test]
+    fn damage_anywhere_in_a_value_changes_its_number() {
+        let value = DataShape { value_bytes: 100, ..DataShape::default() }.value(i64::MAX);
+        assert_eq!(integer(&value), i64::MAX);
+
+        for index in 0..value.len() {
+            let mut damaged = value.to_vec();
+            damaged[index] = 0;
+            assert_eq!(integer(&damaged), -1, "byte {index}");
+        }
     }
 
     #[test]
