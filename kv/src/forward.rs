@@ -119,13 +119,18 @@ impl Forwarder {
         }
 
         // The future is large, and a request that this node serves should not pay for it.
-        let outcome = Box::pin(self.forward(request, remaining)).await;
+        let outcome = Box::pin(self.forward(client, request, remaining)).await;
         self.node.forward(outcome)
     }
 
-    async fn forward(&self, mut request: Request, deadline: Duration) -> Outcome<Reply> {
+    async fn forward(
+        &self,
+        client: ClientAddress,
+        mut request: Request,
+        deadline: Duration,
+    ) -> Outcome<Reply> {
         // The request stays in this node's memory, so it counts against this node's limits.
-        let Some(_in_flight) = self.node.limiter.request(&request) else {
+        let Some(_in_flight) = self.node.limiter.request(client, &request) else {
             return Outcome::Fail(Refusal::Busy.into());
         };
 

@@ -209,7 +209,7 @@ impl NodeHandle {
         let unanswered =
             if request.is_read() { Outcome::Fail(Refusal::NotReady) } else { Outcome::Info(()) };
 
-        let Some(permit) = self.limiter.request(&request) else {
+        let Some(permit) = self.limiter.request(client, &request) else {
             return (Outcome::Fail(Refusal::Busy), None);
         };
 

@@ -6,7 +6,7 @@
 //! A caller can stall while holding bytes, by sending half a message or not reading its reply. When
 //! other requests need the budget, the limiter evicts stalled holders, longest stalled first. Small
 //! requests and replies are not charged, so they are served even when the budget is exhausted; only
-//! their number is limited.
+//! their number is limited. Part of that number is reserved for connections with few requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use kv_core::{Outcome, Refusal};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::{AdmissionResult, Counters, StopSignal};
+use super::{AdmissionResult, ClientAddress, Counters, StopSignal};
 use crate::request::{Reply, Request};
 
 /// Default maximum of requests in flight.
@@ -35,7 +34,7 @@ const PROGRESS_BYTES: u64 = 16 * 1024;
 /// Limits the requests of a node. Clones share the same limits.
 #[derive(Clone, Debug)]
 pub struct RequestLimiter {
-    requests: Arc<Semaphore>,
+    in_flight: Arc<Mutex<InFlight>>,
     requests_max: usize,
     budget: Arc<Budget>,
 }
@@ -49,8 +48,50 @@ pub struct ReplyPermit {
 /// A request in flight. Dropping it releases the request's share of the limits.
 #[derive(Debug)]
 pub(crate) struct RequestPermit {
-    _request: OwnedSemaphorePermit,
+    in_flight: Arc<Mutex<InFlight>>,
+    client: ClientAddress,
     _bytes: Option<ByteShare>,
+}
+
+impl Drop for RequestPermit {
+    fn drop(&mut self) {
+        self.in_flight.lock().remove(self.client);
+    }
+}
+
+/// The numbers of requests in flight.
+#[derive(Debug, Default)]
+struct InFlight {
+    total: usize,
+    /// The connections that have any.
+    by_client: BTreeMap<ClientAddress, usize>,
+}
+
+impl InFlight {
+    /// Counts a further request of a client, unless it exceeds `max` or the client's share of it.
+    fn try_add(&mut self, client: ClientAddress, max: usize) -> bool {
+        let is_light = || {
+            let own = self.by_client.get(&client).copied().unwrap_or(0);
+            2 * own * self.by_client.len() < self.total
+        };
+
+        let reserved = max / 8;
+        let has_room = self.total < max - reserved || (self.total < max && is_light());
+        if has_room {
+            self.total += 1;
+            *self.by_client.entry(client).or_default() += 1;
+        }
+        has_room
+    }
+
+    fn remove(&mut self, client: ClientAddress) {
+        let own = self.by_client.get_mut(&client).expect("its request was counted");
+        *own -= 1;
+        if *own == 0 {
+            self.by_client.remove(&client);
+        }
+        self.total -= 1;
+    }
 }
 
 impl Default for RequestLimiter {
@@ -64,7 +105,7 @@ impl RequestLimiter {
     #[must_use]
     pub fn new(requests_max: usize, bytes_max: u64, counters: Arc<Counters>) -> Self {
         Self {
-            requests: Arc::new(Semaphore::new(requests_max.min(Semaphore::MAX_PERMITS))),
+            in_flight: Arc::default(),
             requests_max,
             budget: Arc::new(Budget { max: bytes_max, counters, shares: Mutex::default() }),
         }
@@ -86,14 +127,18 @@ impl RequestLimiter {
     }
 
     /// Takes a permit for a request. Returns nothing if a limit is reached.
-    pub(crate) fn request(&self, request: &Request) -> Option<RequestPermit> {
-        let Ok(permit) = self.requests.clone().try_acquire_owned() else {
+    pub(crate) fn request(
+        &self,
+        client: ClientAddress,
+        request: &Request,
+    ) -> Option<RequestPermit> {
+        let bytes = self.reserve(request.bytes())?;
+        if !self.in_flight.lock().try_add(client, self.requests_max) {
             self.count(AdmissionResult::Busy);
             return None;
-        };
+        }
 
-        let bytes = self.reserve(request.bytes())?;
-        Some(RequestPermit { _request: permit, _bytes: bytes })
+        Some(RequestPermit { in_flight: Arc::clone(&self.in_flight), client, _bytes: bytes })
     }
 
     /// Adds the permit that a reply needs, if it needs one. If a limit is reached, the outcome is
@@ -272,6 +317,8 @@ mod tests {
 
     use super::*;
 
+    const CLIENT: ClientAddress = ClientAddress(None);
+
     fn set(bytes: usize) -> Request {
         Request::Set { key: Bytes::from_static(b"k"), value: vec![0; bytes].into() }
     }
@@ -279,33 +326,47 @@ mod tests {
     #[test]
     fn dropped_permit_can_be_taken_again() {
         let limiter = RequestLimiter::new(2, 1 << 20, Arc::default());
-        let first = limiter.request(&set(1));
-        let second = limiter.request(&set(1));
+        let first = limiter.request(CLIENT, &set(1));
+        let second = limiter.request(CLIENT, &set(1));
         assert!(first.is_some() && second.is_some());
-        assert!(limiter.request(&set(1)).is_none());
+        assert!(limiter.request(CLIENT, &set(1)).is_none());
 
         drop(first);
-        assert!(limiter.request(&set(1)).is_some());
+        assert!(limiter.request(CLIENT, &set(1)).is_some());
+    }
+
+    #[test]
+    fn heavy_clients_leave_room_for_a_light_one() {
+        let limiter = RequestLimiter::new(400, 1 << 20, Arc::default());
+        let request =
+            |port| limiter.request(ClientAddress(Some(([127, 0, 0, 1], port).into())), &set(1));
+
+        let heavy = Vec::from_iter((0..1000).filter_map(|number| request(number % 5)));
+        let light = Vec::from_iter((0..10).filter_map(|_| request(99)));
+        assert_eq!(light.len(), 10);
+
+        let others = Vec::from_iter((100..1000).filter_map(request));
+        assert_eq!(heavy.len() + light.len() + others.len(), 400);
     }
 
     #[test]
     fn requests_and_replies_share_the_bytes_and_small_ones_need_none() {
         let limiter = RequestLimiter::new(100, 1 << 20, Arc::default());
-        let request = limiter.request(&set(900_000));
+        let request = limiter.request(CLIENT, &set(900_000));
         assert!(request.is_some());
-        assert!(limiter.request(&set(900_000)).is_none());
+        assert!(limiter.request(CLIENT, &set(900_000)).is_none());
         assert!(limiter.reply(900_000).is_none());
 
-        assert!(limiter.request(&set(1000)).is_some());
+        assert!(limiter.request(CLIENT, &set(1000)).is_some());
         assert!(limiter.reply(1000).is_some());
 
         drop(request);
         let reply = limiter.reply(900_000);
         assert!(reply.is_some());
-        assert!(limiter.request(&set(900_000)).is_none());
+        assert!(limiter.request(CLIENT, &set(900_000)).is_none());
 
         drop(reply);
-        assert!(limiter.request(&set(900_000)).is_some());
+        assert!(limiter.request(CLIENT, &set(900_000)).is_some());
     }
 
     #[tokio::test]
@@ -314,11 +375,11 @@ mod tests {
         let stops: [Arc<StopSignal>; 2] = Default::default();
         let [stalled, active] = stops.clone().map(|stop| limiter.stallable(stop));
         assert!(stalled.resize(500_000) && active.resize(400_000));
-        assert!(limiter.request(&set(900_000)).is_none(), "both are new");
+        assert!(limiter.request(CLIENT, &set(900_000)).is_none(), "both are new");
 
         tokio::time::sleep(STALL_TIME).await;
         assert!(active.resize(410_000));
-        assert!(limiter.request(&set(500_000)).is_some());
+        assert!(limiter.request(CLIENT, &set(500_000)).is_some());
 
         let is_set = |stop: &StopSignal| {
             let waker = futures::task::noop_waker();
@@ -328,7 +389,7 @@ mod tests {
         assert!(!stalled.resize(1), "it has been given up");
 
         drop((stalled, active));
-        assert!(limiter.request(&set(1 << 20 >> 1)).is_some());
+        assert!(limiter.request(CLIENT, &set(1 << 20 >> 1)).is_some());
         assert_eq!(limiter.budget.shares.lock().used, 0);
     }
 }
