@@ -16,7 +16,7 @@ use kv::data_dir::{self, DataDirError};
 use kv::engine::{self, EngineKind};
 use kv::error::ClientError;
 use kv::fs::FileSystem;
-use kv::store::{self, Reserve, StoreConfig, StoreError, snapshot};
+use kv::store::{self, Generation, Reserve, StoreConfig, StoreError, snapshot};
 use kv::wal;
 use kv::wire::proto::{self, peer_client::PeerClient};
 use kv::wire::{self, MESSAGE_BYTES_MAX};
@@ -75,21 +75,13 @@ pub async fn repair(
         (locked, _) => locked?,
     };
 
+    let new = new_generation(file_system.as_ref(), kind, known)?;
     let (cluster, shard) =
         shard_to_copy(peer, node, data_dir::cluster(file_system.as_ref())?).await?;
     let reserve = StoreConfig::default().reserve(file_system.disk_space());
     let fetched = fetch(file_system, peer, cluster, reserve)
         .await
         .inspect_err(|_| discard_fetched(file_system))?;
-
-    let new = match store::current_generation(file_system.as_ref(), known) {
-        Ok(Some(old)) => old.next(kind.unwrap_or(old.kind)),
-        // It is unknown which engine is current. The repair also restores that.
-        Ok(None) | Err(StoreError::Pointer { .. }) => {
-            store::fresh_generation(file_system.as_ref(), kind.unwrap_or_default())?
-        }
-        Err(error) => return Err(error.into()),
-    };
 
     let mut old = store::engine_files(file_system.as_ref())?;
     old.retain(|file| !file.starts_with(&new.name()));
@@ -118,6 +110,26 @@ pub async fn repair(
     file_system.sync_names().await.context("cannot sync the directory")?;
     drop(lock);
     Ok(RepairReport { node, shard, at: fetched.at, bytes: fetched.bytes, aside: kept })
+}
+
+/// The generation for the copy, with the engine `kind` or else the present one.
+fn new_generation(
+    file_system: &dyn FileSystem,
+    kind: Option<EngineKind>,
+    known: &[EngineKind],
+) -> Result<Generation, StoreError> {
+    match (store::current_generation(file_system, known), kind) {
+        (Ok(Some(old)), _) => Ok(old.next(kind.unwrap_or(old.kind))),
+        // It is unknown which engine is current. The repair also restores that.
+        (Ok(None) | Err(StoreError::Pointer { .. }), _) => {
+            store::fresh_generation(file_system, kind.unwrap_or_default())
+        }
+        // The directory may be intact, and belong to another program.
+        (Err(StoreError::UnknownEngine { .. }), Some(kind)) => {
+            store::fresh_generation(file_system, kind)
+        }
+        (Err(error), _) => Err(error),
+    }
 }
 
 /// The name of a new directory for the damaged files.

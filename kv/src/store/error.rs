@@ -2,7 +2,7 @@
 
 use kv_core::Offset;
 
-use crate::engine::{EngineError, EngineKind};
+use crate::engine::{EngineError, EngineKind, UnknownEngine};
 use crate::fs::FsError;
 
 /// Error of a store. The node must stop. No acknowledged write is lost, since the log has it.
@@ -30,6 +30,12 @@ pub enum StoreError {
          migrate the directory: `kv data migrate --to {wanted} {dir}`"
     )]
     OtherEngine { dir: String, held: String, wanted: EngineKind },
+    /// Another program, which has further engines, wrote the directory.
+    #[error(
+        "{dir} has an {why}; run the program that wrote it, or copy the data from another member: \
+         `kv repair --from PEER --engine ENGINE {dir}`"
+    )]
+    UnknownEngine { dir: String, why: UnknownEngine },
     /// A file that the directory must have is missing.
     #[error(
         "{dir} lacks `{file}`: it was removed, or the directory is a partial copy; restore the \

@@ -96,7 +96,7 @@ pub fn current(
 ) -> Result<Option<Generation>, StoreError> {
     let Some(pointer) = read_pointer(file_system)? else { return Ok(None) };
     let kind = EngineKind::named(&pointer.engine, known)
-        .map_err(|unknown| unreadable(file_system, serde::de::Error::custom(unknown)))?;
+        .map_err(|why| StoreError::UnknownEngine { dir: file_system.describe(), why })?;
     Ok(Some(Generation { kind, number: pointer.generation }))
 }
 
@@ -117,16 +117,12 @@ fn read_pointer(file_system: &dyn FileSystem) -> Result<Option<Pointer>, StoreEr
     let bytes = files::read(file_system, POINTER).context("read the name of the current engine")?;
     let Some(bytes) = bytes else { return Ok(None) };
 
-    let pointer: Pointer =
-        serde_json::from_slice(&bytes).map_err(|why| unreadable(file_system, why))?;
+    let unreadable = |why| StoreError::Pointer { dir: file_system.describe(), file: POINTER, why };
+    let pointer: Pointer = serde_json::from_slice(&bytes).map_err(unreadable)?;
     if pointer.format > FORMAT {
         return Err(StoreError::Newer { dir: file_system.describe(), format: pointer.format });
     }
     Ok(Some(pointer))
-}
-
-fn unreadable(file_system: &dyn FileSystem, why: serde_json::Error) -> StoreError {
-    StoreError::Pointer { dir: file_system.describe(), file: POINTER, why }
 }
 
 fn expected_digest(file_system: &dyn FileSystem) -> Result<Digest, StoreError> {

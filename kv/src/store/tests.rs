@@ -325,7 +325,7 @@ async fn malformed_or_newer_pointer_is_refused() {
     for (content, expected) in [
         ("", "unreadable"),
         ("{", "unreadable"),
-        (r#"{"format": 1, "engine": "rocks", "generation": 1}"#, "rocks"),
+        (r#"{"format": 1, "engine": "rocks", "generation": 1}"#, "has an unknown engine \"rocks\""),
         (r#"{"format": 2, "what": 7}"#, "format 2"),
     ] {
         let dir = dir(EngineKind::MEMORY);

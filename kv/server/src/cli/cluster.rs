@@ -74,7 +74,7 @@ impl Cluster {
             None => Vec::new(),
         };
 
-        process::prepare(&crate::admission::Limits::default());
+        process::prepare(&crate::admission::Limits::default())?;
         let temporary = match &self.data {
             Some(_) => None,
             None => Some(tempfile::tempdir().context("cannot create a temporary directory")?),

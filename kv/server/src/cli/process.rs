@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use anyhow::ensure;
 use kv::fs::FileSystem as _;
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
@@ -19,11 +20,15 @@ use crate::admission::{Limits, descriptors};
 /// Longest time of a shutdown. Container runtimes usually wait for 10 s.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(8);
 
+/// With fewer descriptors, a node could start, but would lack them for its peers or its log.
+const DESCRIPTORS_MIN: u64 = 128;
+
 /// The directories in the data directory of a node.
 const DIRS: [&str; 2] = ["node", "coordination"];
 
 /// Makes new files private to the user, and raises the limit on open files to its maximum.
-pub(super) fn prepare(limits: &Limits) {
+/// Fails if that is too low.
+pub(super) fn prepare(limits: &Limits) -> anyhow::Result<()> {
     umask(Mode::RWXG | Mode::RWXO);
 
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
@@ -33,6 +38,12 @@ pub(super) fn prepare(limits: &Limits) {
     }
 
     let files = descriptors();
+    ensure!(
+        files >= DESCRIPTORS_MIN,
+        "the process may open only {files} files, and a node needs {DESCRIPTORS_MIN}; raise the \
+         limit (see `ulimit -Hn`)"
+    );
+
     let fitting @ [_, _, clients, peers] = limits.connections_within(files);
     if fitting != limits.configured_connections() {
         warn!(
@@ -42,6 +53,7 @@ pub(super) fn prepare(limits: &Limits) {
             "the limit on open files allows fewer connections than [limits]; raise it (see `ulimit -Hn`)"
         );
     }
+    Ok(())
 }
 
 /// Ctrl-C and SIGTERM, which end the process even if a disk or a pipe blocks the threads that

@@ -11,12 +11,12 @@ use crate::grpc::start_node;
 use crate::http::{HttpServer, KnownHosts};
 use crate::security::{Security, SecurityFiles, from_source};
 use crate::zookeeper::ZooKeeperAddress;
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use kv::agent::AgentState;
 use kv::client::{Client, ClientConfig};
 use kv::config::NodeConfig;
-use kv::credentials::Credentials;
+use kv::credentials::{Credentials, error_chain};
 use kv::engine::EngineKind;
 use kv::environment::Environment;
 use kv::error::NodeError;
@@ -168,7 +168,10 @@ impl Serve {
             None => usage(error),
         })?;
 
-        let present = engines::in_dir(&checked.data.join("node"))?;
+        let is_standalone = checked.zookeeper.is_none();
+        let advise = |error| if is_standalone { without_peers(error) } else { error };
+
+        let present = engines::in_dir(&checked.data.join("node")).map_err(advise)?;
         checked.node.engine = config.storage.engine.or(present).unwrap_or_default();
         config.storage.engine = Some(checked.node.engine);
 
@@ -186,7 +189,7 @@ impl Serve {
                 ),
                 result => {
                     process::bound_shutdown();
-                    return result;
+                    return result.map_err(advise);
                 }
             }
         }
@@ -254,6 +257,18 @@ impl Serve {
     }
 }
 
+/// Corrects the advice of the storage, which does not know that a node is standalone.
+fn without_peers(error: anyhow::Error) -> anyhow::Error {
+    let message = error_chain(&*error);
+    if !message.contains("--from PEER") {
+        return error;
+    }
+    anyhow!(
+        "{message}; a standalone node has no peer, so start it in a new directory and run `kv \
+         backup restore`"
+    )
+}
+
 /// State of the process that its node keeps when it starts again.
 struct Process {
     config: NodeConfig,
@@ -279,7 +294,7 @@ impl Process {
         let CheckedConfig { data, node, zookeeper, log: filter, .. } = checked;
         let stop_requests = StopRequests::watch().context("cannot wait for signals")?;
         let log = Arc::new(log::start(filter, config.log.format));
-        process::prepare(&config.limits);
+        process::prepare(&config.limits)?;
 
         let needs_private_records = config.needs_private_records();
         let files = SecurityFiles { tls: config.tls, auth: config.auth };

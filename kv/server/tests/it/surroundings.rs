@@ -39,6 +39,27 @@ fn idle_connections_take_no_descriptors_from_the_storage() {
     assert!(node.runs());
 }
 
+#[test]
+fn node_with_too_few_descriptors_refuses_to_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", "ulimit -n 20 && exec \"$@\"", "sh"]).arg(kv().get_program());
+    command.args(["serve", "--listen", &free_address(), "--data"]).arg(dir.path());
+
+    let (code, stderr) = Served::run(&mut command).stops();
+    assert!(refusal(code, &stderr).contains("may open only 20 files"), "{stderr}");
+}
+
+#[test]
+fn standalone_node_without_its_log_names_a_repair_that_needs_no_peer() {
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    drop(Served::spawn(dir.path(), &address, &[]).wait());
+    std::fs::remove_dir_all(dir.path().join("node/wal")).unwrap();
+
+    let (code, stderr) = Served::spawn(dir.path(), &address, &[]).stops();
+    assert!(refusal(code, &stderr).contains("kv backup restore"), "{stderr}");
+}
+
 /// Regression: the writes went to a file that no restart would find, and were acknowledged.
 #[test]
 fn node_whose_log_vanishes_acknowledges_nothing_more() {
