@@ -35,7 +35,7 @@ services:
       - sh
       - -c
       - for log in appendonlydir/*.incr.aof; do echo y | redis-check-aof --fix $$log; done;
-        exec redis-server --appendonly yes --appendfsync always
+        exec redis-server --protected-mode no --appendonly yes --appendfsync always
 
 volumes:
   db:
