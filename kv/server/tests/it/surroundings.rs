@@ -52,7 +52,8 @@ fn node_with_too_few_descriptors_refuses_to_start() {
 
 #[test]
 fn standalone_node_without_its_log_names_a_repair_that_needs_no_peer() {
-    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_address();
     drop(Served::spawn(dir.path(), &address, &[]).wait());
     std::fs::remove_dir_all(dir.path().join("node/wal")).unwrap();
 
