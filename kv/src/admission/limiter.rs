@@ -48,12 +48,18 @@ pub struct ReplyPermit {
 /// A request in flight. Dropping it releases the request's share of the limits.
 #[derive(Debug)]
 pub(crate) struct RequestPermit {
-    in_flight: Arc<Mutex<InFlight>>,
-    client: ClientAddress,
+    _place: Place,
     _bytes: Option<ByteShare>,
 }
 
-impl Drop for RequestPermit {
+/// One of the requests that [`InFlight`] has counted. Dropping it removes it from there.
+#[derive(Debug)]
+struct Place {
+    in_flight: Arc<Mutex<InFlight>>,
+    client: ClientAddress,
+}
+
+impl Drop for Place {
     fn drop(&mut self) {
         self.in_flight.lock().remove(self.client);
     }
@@ -132,13 +138,14 @@ impl RequestLimiter {
         client: ClientAddress,
         request: &Request,
     ) -> Option<RequestPermit> {
-        let bytes = self.reserve(request.bytes())?;
         if !self.in_flight.lock().try_add(client, self.requests_max) {
             self.count(AdmissionResult::Busy);
             return None;
         }
 
-        Some(RequestPermit { in_flight: Arc::clone(&self.in_flight), client, _bytes: bytes })
+        let place = Place { in_flight: Arc::clone(&self.in_flight), client };
+        let bytes = self.reserve(request.bytes())?;
+        Some(RequestPermit { _place: place, _bytes: bytes })
     }
 
     /// Adds the permit that a reply needs, if it needs one. If a limit is reached, the outcome is
