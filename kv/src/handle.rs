@@ -100,6 +100,9 @@ pub struct NodeHandle {
     is_leaving: Arc<AtomicBool>,
     /// Id of the node's cluster, once it is known.
     cluster_id: watch::Receiver<Option<u64>>,
+    /// Allows one task at a time to wait for that id. A `watch` wakes several in a random order,
+    /// which would not follow from the seed of a simulated run.
+    joining: Arc<Semaphore>,
     pub(crate) limiter: RequestLimiter,
     /// Allows one digest computation at a time.
     digest: Arc<Semaphore>,
@@ -125,6 +128,7 @@ impl NodeHandle {
             metrics: Arc::default(),
             is_leaving: Arc::default(),
             cluster_id: watch::channel(None).1,
+            joining: Arc::new(Semaphore::new(1)),
             limiter: RequestLimiter::default(),
             digest: Arc::new(Semaphore::new(1)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
@@ -161,6 +165,7 @@ impl NodeHandle {
     /// Waits until the node has joined a cluster, and returns its id. `None` if the node stops
     /// first.
     pub async fn joined(&self) -> Option<u64> {
+        let _turn = self.joining.acquire().await.ok()?;
         *self.cluster_id.clone().wait_for(Option::is_some).await.ok()?
     }
 
