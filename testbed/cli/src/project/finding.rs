@@ -30,6 +30,9 @@ pub(crate) struct Run {
     pub(super) report: SeedReport,
     /// Present if the node has run away, since such a run is too costly to repeat for its page.
     pub(super) runaway: Option<Box<RunResult>>,
+    /// Whether a cluster has served writes under faults, and no node has reported that it leads.
+    /// The faults that aim at a leader or its followers have then been skipped.
+    pub(super) hides_its_leader: bool,
 }
 
 impl Run {
@@ -41,8 +44,14 @@ impl Run {
                     | Failure::NotReady { cause: Cause::RunsAway, .. }
             )
         });
-        let file = Scenario::clone(&plan.scenario).into();
-        Self { file, report, runaway: runs_away.then(|| Box::new(result)) }
+
+        let scenario = &plan.scenario;
+        let needs_leader = scenario.cluster.nodes > 1 && !scenario.faults.is_empty();
+        let has_leader = result.events.iter().any(|event| event.kind.has_name("leader"));
+        let hides_its_leader = needs_leader && report.ok_writes > 0 && !has_leader;
+
+        let file = Scenario::clone(scenario).into();
+        Self { file, report, runaway: runs_away.then(|| Box::new(result)), hides_its_leader }
     }
 
     /// Whether a node has looped, flooded the network, or exceeded the budget.
@@ -88,7 +97,7 @@ impl Reporter<'_> {
     /// # Errors
     /// If a file cannot be written.
     pub(crate) fn smallest(&self, run: Run, time: Duration) -> Result<(String, PathBuf), Error> {
-        let Run { mut file, mut report, runaway } = run;
+        let Run { mut file, mut report, runaway, .. } = run;
         let mut text = String::new();
 
         if let Some(mut result) = runaway {

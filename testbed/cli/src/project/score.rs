@@ -41,6 +41,10 @@ const FAILURE_MAX: usize = 240;
 /// The name of error 10 in a history. A starter replies with it to each request that it lacks.
 const NOT_SUPPORTED: &str = "not-supported";
 
+/// Why a run without a report of a leader earns nothing.
+const NO_LEADER: &str = "no node has reported that it leads; a leader sends the body \
+                         {\"type\":\"leader\"} to \"splitbrain\"";
+
 /// Runs the scenarios of a stage on a student's node.
 pub(crate) struct Scorer<'a> {
     pub(crate) stage: &'a Stage,
@@ -102,6 +106,11 @@ impl Scorer<'_> {
             score.failure = self.why_unbroken(part)?;
         } else if let Some(run) = self.first_failure(part)? {
             let reason = run.reason();
+            if run.hides_its_leader && reason.is_empty() {
+                score.failure = Some(NO_LEADER.to_owned());
+                return Ok(score);
+            }
+
             // Code that is missing has no mistake that a hint or a run could show.
             if let Some((_, text)) = reason.split_once(NOT_SUPPORTED) {
                 let text = shortened(text, FAILURE_MAX);
@@ -146,7 +155,8 @@ impl Scorer<'_> {
         }
 
         let plans = seeds.take(part.seeds).map(|seed| planner.plan(seed));
-        let fails = |run: &Run| !Judge::of_file(&file).run(&run.report).outcome.is_success();
+        let passes = |run: &Run| Judge::of_file(&file).run(&run.report).outcome.is_success();
+        let fails = |run: &Run| run.hides_its_leader || !passes(run);
         let last = self.run_until(plans, fails)?.pop().filter(fails);
         Ok(last.map(|run| Run { file: file.clone(), ..run }))
     }
@@ -161,11 +171,11 @@ impl Scorer<'_> {
                 outcome => outcome,
             }
         };
-        let fails = |run: &Run| outcome(run) > Outcome::Inconclusive;
+        let fails = |run: &Run| run.hides_its_leader || outcome(run) > Outcome::Inconclusive;
 
         let mut runs = self.run_until(plans, fails)?;
         let count = runs.len();
-        runs.retain(|run| !outcome(run).is_success());
+        runs.retain(|run| fails(run) || !outcome(run).is_success());
 
         let is_too_weak = 2 * runs.len() > count;
         let failed = runs.pop().filter(|last| fails(last) || is_too_weak);

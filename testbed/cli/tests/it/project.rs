@@ -147,6 +147,16 @@ fn elections_alone_earn_the_first_milestone() {
 
 #[test]
 #[ignore = "long, needs virtual time"]
+fn a_store_that_hides_its_leader_does_not_escape_the_faults() {
+    let site = solved();
+    replace(&site, "stage4.py", "self.node.report(\"leader\", self.term)", "pass");
+
+    let ended = site.line("project score 4 --part stale-reads");
+    ended.assert(1, &["0/2", "no node has reported that it leads"]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
 fn a_search_ends_with_a_run_that_repeats() {
     let site = solved();
     replace(
