@@ -2,9 +2,7 @@ name: CI
 
 on:
   push:
-    branches: ["**"] # For a tag, the release calls this workflow.
   pull_request:
-  workflow_call:
 
 permissions:
   contents: read

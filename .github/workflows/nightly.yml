@@ -4,7 +4,6 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
-  workflow_call:
 
 permissions:
   contents: read
@@ -59,14 +58,14 @@ jobs:
           cache: ${{ matrix.part }}
       - name: Install the servers and tools
         run: bash .ci/install
-      - name: Install the servers of examples/servers/README.md
+      - name: Install the servers of docs/servers.md
         if: matrix.part == 'servers' || matrix.part == 'gallery'
         env:
           DEBIAN_FRONTEND: noninteractive
-        run: examples/servers/tried.py --packages all | xargs apt-get install -y --no-install-recommends
+        run: apt-get install -y --no-install-recommends $(examples/servers/tried.py --packages all)
       - run: apt-get install -y libgdbm-dev golang-github-hashicorp-raft-dev
         if: matrix.part == 'gallery' || matrix.part == 'places'
-      - run: testbed/tracer/suites/compare.py --packages | xargs apt-get install -y
+      - run: apt-get install -y $(testbed/tracer/suites/compare.py --packages)
         if: matrix.part == 'suites'
       - run: rustup component add llvm-tools
         if: matrix.part == 'coverage'

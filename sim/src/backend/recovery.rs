@@ -1,5 +1,4 @@
-//! Faults from which a cluster does not recover by itself. An operator follows
-//! `docs/store/runbook.md`.
+//! Faults from which a cluster does not recover by itself. An operator follows `docs/runbook.md`.
 
 use std::collections::BTreeSet;
 use std::error::Error;

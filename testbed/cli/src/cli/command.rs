@@ -24,7 +24,8 @@ pub(super) struct CommandFlags {
     /// When the command after -- must pass, if the system has faults [default: after-recovery]
     #[arg(long, value_name = "WHEN")]
     pub(super) judge: Option<Judged>,
-    /// A command to run as the workload, or the arguments of --bin
+    /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
+    /// to that program
     #[arg(last = true, value_name = "COMMAND")]
     pub(super) arguments: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! `check`: the verdicts on recorded histories of any system, their reports, and other formats.
+//! The commands for recorded histories of any system: `check`, `report`, `convert` and `explain`.
 //!
 //! Verdicts go to stdout; progress and errors in the input go to stderr. The exit code reports the
 //! worst result: 0 all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is
@@ -9,7 +9,6 @@ mod output;
 mod watchdog;
 
 use std::{
-    ffi::OsStr,
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -26,72 +25,31 @@ use testbed::judge::Outcome;
 use testbed::output::report::{Case, Report};
 
 pub(super) use self::flags::Command;
-use self::flags::{Format, Input, name_of, set_flags};
+use self::flags::{Format, Input, flag};
 use self::watchdog::watch;
-use super::report::{Junit, ReportFlags};
-use super::soak::{self, MergeFlags};
-use super::{EXIT_USAGE, Host, print};
+use super::report::Junit;
+use super::{EXIT_USAGE, print};
 
-pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::error::Error> {
+pub(super) fn run(command: Command) -> ExitCode {
     let done = match command {
-        Command::Check { histories, out, report, .. }
-            if histories.iter().any(|path| is_soak(path)) =>
-        {
-            return soak::merge(host, &MergeFlags { dirs: histories, out, report });
-        }
-        Command::Check { histories, out, report, input } => {
-            check(&histories, out.as_deref(), &input.with_parameters(), &report)
+        Command::Check { histories, input, json, junit } => {
+            check_each(&histories, &input, json, &junit)
         }
         Command::Report { history, input, output, format } => {
-            write_report(&history, &input.with_parameters(), output, format).map(|path| {
-                print(&format!("{}\n", printable(&path.display().to_string())));
-                0
-            })
+            write_report(&history, &input, output, format)
         }
-        Command::Convert { history, output, to } => {
-            convert(&history, output.as_deref(), to).map(|()| 0)
-        }
+        Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
+        Command::Explain { name } => explain(name.as_deref()),
     };
-    Ok(ExitCode::from(done.unwrap_or_else(|error| failed(&error))))
+    ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
 }
 
-/// Whether an argument stands for a soak. No history is a directory.
-fn is_soak(path: &Path) -> bool {
-    path.is_dir() && !path.join("history.jsonl").exists()
-}
-
-/// Writes the file of `--out`, checks the histories, and returns the exit code.
-fn check(
-    histories: &[PathBuf],
-    out: Option<&Path>,
-    input: &Input,
-    report: &ReportFlags,
-) -> anyhow::Result<u8> {
-    report.junit.begin()?;
-    let Some(out) = out else { return check_each(histories, input, report) };
-
-    let history = match histories {
-        [history] if history.is_file() || !history.exists() && history != Path::new("-") => history,
-        _ => anyhow::bail!("--out needs exactly one history, in a regular file; name that alone"),
-    };
-    let write = |format| write_report(history, input, Some(out.to_owned()), format).map(drop);
-    let written = match out.extension().and_then(OsStr::to_str) {
-        Some("html") => write(Format::Html),
-        Some("svg") => write(Format::Svg),
-        Some("json") => write(Format::ChromeTrace),
-        Some("jsonl" | "edn") => convert(history, Some(out), None),
-        _ => anyhow::bail!("--out needs a name that ends in .html, .svg, .json, .jsonl or .edn"),
-    };
-
-    // A file that cannot be written must not hide a violation.
-    let code = check_each(histories, input, report)?;
-    match written {
-        Ok(()) => eprintln!("Wrote {}", printable(&out.display().to_string())),
-        Err(error) if code == Outcome::Fail.exit_code() => eprintln!("warning: {error:#}"),
-        Err(error) if code != EXIT_USAGE => return Err(error),
-        Err(_) => {} // The check has said why the history cannot be read.
+fn explain(name: Option<&str>) -> anyhow::Result<u8> {
+    match name {
+        Some(name) => print(&output::explanation(name)?),
+        None => print(&output::summaries()),
     }
-    Ok(code)
+    Ok(0)
 }
 
 /// Prints an error, and returns its exit code.
@@ -175,8 +133,9 @@ fn with_unknown_rest(mut verdicts: Vec<NamedVerdict>, reason: String) -> Vec<Nam
     verdicts
 }
 
-fn check_each(paths: &[PathBuf], input: &Input, report: &ReportFlags) -> anyhow::Result<u8> {
-    let mut results = Results { is_json: report.json, junit: &report.junit, cases: Vec::new() };
+fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> anyhow::Result<u8> {
+    junit.begin()?;
+    let mut results = Results { is_json: json, junit, cases: Vec::new() };
 
     for (number, path) in paths.iter().enumerate() {
         let name = path.display().to_string();
@@ -224,13 +183,12 @@ fn check_each(paths: &[PathBuf], input: &Input, report: &ReportFlags) -> anyhow:
     results.finish()
 }
 
-/// Writes the report of a history, and returns its path.
 fn write_report(
     history: &Path,
     input: &Input,
     output: Option<PathBuf>,
     format: Format,
-) -> anyhow::Result<PathBuf> {
+) -> anyhow::Result<u8> {
     let options = input.options();
     let make = || -> anyhow::Result<_> {
         let run = Run::read(history, input.events.as_deref(), &input.reading(), &options)?;
@@ -244,9 +202,7 @@ fn write_report(
         let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
         eprint!("{}", output::unfinished_text(&history.display().to_string(), &verdicts));
         eprintln!("error: no report was written");
-
-        let has_failed = verdicts.iter().any(|named| named.checked.verdict.is_violated());
-        if has_failed { Outcome::Fail } else { Outcome::Inconclusive }.exit_code()
+        Outcome::Inconclusive.exit_code()
     };
 
     options.limits.progress.set(format!("reading {}", history.display()));
@@ -257,7 +213,8 @@ fn write_report(
     for error in run.errors() {
         eprintln!("warning: {error}; the report shows the valid lines");
     }
-    Ok(output)
+    print(&format!("{}\n", printable(&output.display().to_string())));
+    Ok(0)
 }
 
 /// The content of a report, and the default name of its file.
@@ -284,17 +241,17 @@ fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()>
         (Ok(target), Ok(source)) => target == source,
         _ => false,
     };
-    anyhow::ensure!(!is_same, "{} is the history itself; name another file", path.display());
+    anyhow::ensure!(!is_same, "{} is the history itself; use another --output", path.display());
 
     fs::write(path, content)
-        .with_context(|| format!("cannot write {}; name another file", path.display()))
+        .with_context(|| format!("cannot write {}; use --output", path.display()))
 }
 
 fn convert(
     history: &Path,
     output: Option<&Path>,
     to: Option<format::Output>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<u8> {
     let mut content = Vec::new();
     open(history)?
         .read_to_end(&mut content)
@@ -308,11 +265,12 @@ fn convert(
         None => print(&String::from_utf8_lossy(&converted)),
     }
 
-    let flags = set_flags([
-        ("nil_read", name_of(reading.nil_read)),
-        ("failed_cas", name_of(reading.failed_cas)),
-        ("initial", (!reading.initial.is_null()).then(|| reading.initial.to_string())),
-    ]);
+    let flags = [
+        flag("nil-read", reading.nil_read),
+        flag("failed-cas", reading.failed_cas),
+        (!reading.initial.is_null()).then(|| format!("--initial={}", reading.initial)),
+    ];
+    let flags: Vec<String> = flags.into_iter().flatten().collect();
     if !flags.is_empty() {
         eprintln!(
             "note: the two formats have different defaults; to get the same verdict, check with \
@@ -320,5 +278,5 @@ fn convert(
             flags.join(" ")
         );
     }
-    Ok(())
+    Ok(0)
 }

@@ -147,16 +147,10 @@ fn fault(periodic: &Periodic, recurring: PeriodicFault, mut generator: Generator
         PeriodicFault::Loss
         | PeriodicFault::Duplicate
         | PeriodicFault::Reorder
-        | PeriodicFault::Bandwidth
-        | PeriodicFault::Network => {
-            let has_all = periodic.faults.contains(&PeriodicFault::Network);
+        | PeriodicFault::Bandwidth => {
             let mut share = |recurring| {
                 let percent = generator.rng.random_range(10..=30);
-                if has_all || periodic.faults.contains(&recurring) {
-                    f64::from(percent) / 100.0
-                } else {
-                    0.0
-                }
+                if periodic.faults.contains(&recurring) { f64::from(percent) / 100.0 } else { 0.0 }
             };
             let conditions = LinkConditions {
                 loss: share(PeriodicFault::Loss),

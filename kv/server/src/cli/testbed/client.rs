@@ -1,5 +1,4 @@
-//! `kv testbed client`: one session as a client process of the test bed
-//! (`docs/testbed/systems.md`).
+//! `kv testbed client`: one session as a client process of the test bed (`docs/systems.md`).
 
 use std::io::BufRead as _;
 use std::time::Duration;
