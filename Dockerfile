@@ -1,7 +1,7 @@
 # Images of the store, the simulator and the test bed. All run as an unprivileged user.
 #
 #   docker build -t localhost/splitbrain/kv .                   the program `kv`, with RocksDB
-#   docker build --target soak -t localhost/splitbrain/soak .   the simulator (docs/soak.md)
+#   docker build --target soak -t localhost/splitbrain/soak .   the simulator (docs/testbed/soak.md)
 #   docker build --target splitbrain -t splitbrain .            both programs and servers
 #
 # The order of the stages matters. Docker's classic builder runs every stage above the target, so
@@ -91,7 +91,7 @@ COPY --from=build-sim /sim /usr/local/bin/splitbrain-sim
 USER 10001:10001
 WORKDIR /found
 ENTRYPOINT ["splitbrain-sim"]
-CMD ["soak"]
+CMD ["soak", "--for", "24h"]
 
 FROM ${BUILD_IMAGE} AS build-programs
 WORKDIR /source

@@ -4,7 +4,8 @@
 #   docker compose exec n1 kv set greeting hello --node n1:7001
 #   curl http://127.0.0.1:8002/kv/greeting
 #
-# See docs/compose.md for more. Without access to a registry, run docker/offline-images.sh first.
+# See docs/store/compose.md for more. Without access to a registry, run docker/offline-images.sh
+# first.
 #
 # Environment variables, which can also be set in .env:
 #   - KV_ENGINE: the storage engine, fixed at the first start: redb, sled, rocksdb or memory

@@ -2,7 +2,9 @@ name: CI
 
 on:
   push:
+    branches: ["**"] # For a tag, the release calls this workflow.
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read

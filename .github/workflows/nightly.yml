@@ -4,6 +4,7 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -58,14 +59,14 @@ jobs:
           cache: ${{ matrix.part }}
       - name: Install the servers and tools
         run: bash .ci/install
-      - name: Install the servers of docs/servers.md
+      - name: Install the servers of examples/servers/README.md
         if: matrix.part == 'servers' || matrix.part == 'gallery'
         env:
           DEBIAN_FRONTEND: noninteractive
-        run: apt-get install -y --no-install-recommends $(examples/servers/tried.py --packages all)
+        run: examples/servers/tried.py --packages all | xargs apt-get install -y --no-install-recommends
       - run: apt-get install -y libgdbm-dev golang-github-hashicorp-raft-dev
         if: matrix.part == 'gallery' || matrix.part == 'places'
-      - run: apt-get install -y $(testbed/tracer/suites/compare.py --packages)
+      - run: testbed/tracer/suites/compare.py --packages | xargs apt-get install -y
         if: matrix.part == 'suites'
       - run: rustup component add llvm-tools
         if: matrix.part == 'coverage'

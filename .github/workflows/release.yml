@@ -8,6 +8,12 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  nightly:
+    uses: ./.github/workflows/nightly.yml
+
   archive:
     runs-on: ubuntu-24.04
     # The programs then run with glibc 2.36 and later.
@@ -53,7 +59,7 @@ jobs:
       - run: .ci/try-packages
 
   publish:
-    needs: try
+    needs: [ci, nightly, try]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

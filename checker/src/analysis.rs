@@ -119,7 +119,7 @@ impl Analysis {
             (Ok(whole), Ok(split)) if whole.words() != split.words() => Err(in_file(
                 history,
                 "all values are pairs, and the verdict depends on whether they are [key, value]; \
-                 pass --keys independent or --keys none",
+                 pass --set keys=independent or --set keys=none",
             )),
             (Err(_), Ok(split)) => Ok(split),
             (analysis, _) => analysis,
@@ -431,13 +431,13 @@ impl Options {
         };
 
         let flags = [
-            ("--guarantee", !self.guarantees.iter().all(can_check)),
-            ("--initial", !has_registers && !history.reading().initial.is_null()),
+            ("--check", !self.guarantees.iter().all(can_check)),
+            ("--set initial", !has_registers && !history.reading().initial.is_null()),
             ("--consistency", !is_transactional && self.consistency.is_some()),
-            ("--forbid-stale", model != ModelName::Set && self.set.forbids_stale),
-            ("--forbid-duplicates", model != ModelName::Queue && self.queue.forbids_duplicates),
-            ("--total", model != ModelName::Bank && self.bank.total.is_some()),
-            ("--allow-negative", model != ModelName::Bank && self.bank.allows_negative),
+            ("--set forbid_stale", model != ModelName::Set && self.set.forbids_stale),
+            ("--set forbid_duplicates", model != ModelName::Queue && self.queue.forbids_duplicates),
+            ("--set total", model != ModelName::Bank && self.bank.total.is_some()),
+            ("--set allow_negative", model != ModelName::Bank && self.bank.allows_negative),
         ];
         flags.into_iter().find_map(|(flag, is_misfit)| is_misfit.then_some(flag))
     }

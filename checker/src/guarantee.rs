@@ -75,7 +75,7 @@ impl Guarantee {
 /// Error for an unknown guarantee. Its message lists the known ones.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "unknown guarantee \"{name}\"; the guarantees are {}",
+    "unknown check \"{name}\"; the checks of registers are {}",
     Guarantee::ALL.map(Guarantee::name).join(", ")
 )]
 pub struct UnknownGuarantee {

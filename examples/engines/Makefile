@@ -1,4 +1,4 @@
-# Builds the nodes of docs/engines.md in the current directory, from the libraries of Debian.
+# Builds the nodes of examples/engines/README.md in the current directory, from the libraries of Debian.
 VPATH := $(dir $(MAKEFILE_LIST))
 CFLAGS ?= -O1 -Wall
 

@@ -1,4 +1,4 @@
-// gdbm with GDBM_SYNC, for an entry of docs/findings.md. Settings: sync-after.
+// gdbm with GDBM_SYNC, for an entry of examples/findings/README.md. Settings: sync-after.
 #include <err.h>
 #include <gdbm.h>
 #include <stdlib.h>

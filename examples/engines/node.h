@@ -1,4 +1,4 @@
-// What node.c and the file of an engine provide to each other. See docs/your-engine.md.
+// What node.c and the file of an engine provide to each other. See docs/testbed/your-engine.md.
 #include <stdbool.h>
 #include <stddef.h>
 

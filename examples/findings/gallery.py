@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Shows published bugs and our own findings, with controls. docs/findings.md describes them.
+"""Shows published bugs and our own findings, with controls. examples/findings/README.md describes them.
 
 Exit codes: 0 each bug has shown and its control has passed, 1 not so, 2 something is missing.
 """
@@ -62,7 +62,7 @@ def engine_node(name):
 
     make = ["make", "--silent", "--file", HERE.parent / "engines/Makefile", name]
     if subprocess.run(make, cwd=directory).returncode != 0:
-        give_up(f"cannot build the node for {name}; install the packages of docs/findings.md")
+        give_up(f"cannot build the node for {name}; install the packages of examples/findings/README.md")
     return str(directory / name)
 
 

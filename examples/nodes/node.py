@@ -1,4 +1,4 @@
-"""A helper for nodes: messages, timers and a durable journal, in one thread. docs/nodes.md."""
+"""A helper for nodes: messages, timers and a durable journal, in one thread. docs/testbed/workloads.md."""
 import heapq
 import json
 import os

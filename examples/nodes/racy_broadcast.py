@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A node for `broadcast` with a rare bug. docs/your-node.md finds it."""
+"""A node for `broadcast` with a rare bug. docs/testbed/your-node.md finds it."""
 from node import Node
 
 node = Node()

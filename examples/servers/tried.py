@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the table of docs/servers.md: each program starts, survives a kill, and repeats.
+"""Checks the table of examples/servers/README.md: each program starts, survives a kill, and repeats.
 
 Exit codes: 0 all rows are true, 1 not so, 2 wrong usage.
 """
@@ -15,7 +15,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-PAGE = ROOT / "docs/servers.md"
+PAGE = ROOT / "examples/servers/README.md"
 TRIED = tomllib.loads((HERE / "tried.toml").read_text())
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "splitbrain/builds"
 

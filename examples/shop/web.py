@@ -1,6 +1,6 @@
 """The web server of a small shop. The variable BUG switches on one of four common mistakes.
 
-It knows nothing of Splitbrain. docs/your-application.md shows how to find the mistakes.
+It knows nothing of Splitbrain. docs/testbed/your-application.md shows how to find the mistakes.
 """
 
 import os

@@ -13,7 +13,7 @@
 //! | `rocksdb` | a log-structured merge tree; needs a real directory, and a build with the feature `rocksdb` |
 //!
 //! Another crate can add one: it implements [`Engine`], and defines an [`EngineKind`].
-//! `docs/plug-in.md` is the guide. [`open`] puts every engine behind the checks of
+//! `docs/store/plug-in.md` is the guide. [`open`] puts every engine behind the checks of
 //! `engine/guard.rs`, which detect damaged content and catch panics.
 
 use std::io;

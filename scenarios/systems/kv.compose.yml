@@ -1,4 +1,4 @@
-# The containers of kv.toml. `docker compose build` makes the store's image (docs/compose.md).
+# The containers of kv.toml. `docker compose build` makes the store's image (docs/store/compose.md).
 version: "3.8"
 services:
   node:

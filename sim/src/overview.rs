@@ -46,7 +46,7 @@ impl Simulator for Store {
 
     fn example(&self, command: &str) -> Option<&'static str> {
         match command {
-            "run" => Some("writer-isolated --seeds 1..10"),
+            "run" => Some("writer-isolated --runs 10"),
             "replay" => Some("writer-isolated --seed 3"),
             "shrink" => Some("writer-isolated --seed 1 --fencing none"),
             "soak" => Some("--for 2m"),

@@ -259,9 +259,9 @@ impl SystemHooks for StoreHooks {
 
     /// | fault | what still works | page |
     /// |---|---|---|
-    /// | the coordination service is down | everything | `docs/coordination.md` |
-    /// | a disk is low on space | reads and deletes | `docs/storage.md` |
-    /// | a disk is slow | reads | `docs/operating.md` |
+    /// | the coordination service is down | everything | `docs/store/coordination.md` |
+    /// | a disk is low on space | reads and deletes | `docs/store/storage.md` |
+    /// | a disk is slow | reads | `docs/store/operating.md` |
     fn is_promised(&self, scenario: &Scenario, fault: &Fault, event: &Event) -> bool {
         let is_promised = match fault {
             Fault::Disk { node, fault: DiskFault::LowSpace } => {

@@ -74,7 +74,7 @@ enum Task {
     Tidy,
     /// List the planted bugs, or run the simulator or the model with one of them.
     ///
-    /// Example: `cargo xtask bug promise-forgotten sim run random --seeds 1..100 --fencing epoch`
+    /// Example: `cargo xtask bug promise-forgotten sim run random --runs 100 --fencing epoch`
     Bug {
         /// Plant this bug.
         name: Option<String>,

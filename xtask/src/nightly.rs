@@ -99,7 +99,7 @@ const PARTS: &[Part] = &[
             "splitbrain::reach::",
         ],
     ),
-    Part::tests("servers", "The table of docs/servers.md", &["splitbrain::tried::"]),
+    Part::tests("servers", "The table of examples/servers/README.md", &["splitbrain::tried::"]),
     Part::tests("gallery", "Each entry of the gallery", &["splitbrain::databases::"]),
     Part::tests("flaws", "Each flawed store, in each workload", &["splitbrain::flaws::"]),
     Part::tests("project", "The project's solutions and mistakes", &["splitbrain::project::"]),
@@ -192,7 +192,7 @@ fn installed() -> anyhow::Result<()> {
 
     for (page, _) in pages::PAGES {
         // The reader of the tour solves a lab between its commands.
-        let labs = if page == "docs/tour.md" { Labs::LookedUp } else { Labs::Real };
+        let labs = if page == "docs/course/tour.md" { Labs::LookedUp } else { Labs::Real };
         timed(page, || pages::run(&root, page, &programs, labs))?;
     }
     Ok(())

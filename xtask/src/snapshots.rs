@@ -9,7 +9,13 @@ use crate::steps::step;
 /// they are built again for the second.
 const ROUNDS: [&[&str]; 2] = [
     &["schema::", "descriptors::"],
-    &["traces::", "wording::", "histories::documentation::", "diagram_in_the_book_is_up_to_date"],
+    &[
+        "traces::",
+        "wording::",
+        "histories::documentation::",
+        "schemas::tables_",
+        "diagram_in_the_book_is_up_to_date",
+    ],
 ];
 
 /// The errors of the command line. Its keys are the tests that provoke them.

@@ -81,6 +81,11 @@ impl Finding {
         }
     }
 
+    /// Whether it violates a check that the system must pass.
+    pub(crate) fn breaks_promise(&self, run: &Run) -> bool {
+        self.is_violation && !run.about.not_promised.contains(&self.guarantee)
+    }
+
     /// The operations among the steps.
     pub(crate) fn operations<'r>(
         &self,
@@ -135,7 +140,9 @@ pub(crate) fn findings(run: &Run, lanes: &[NodeLane], faults: &[Fault]) -> Vec<F
         }
     }
 
-    findings.sort_by_key(|finding| (!finding.is_violation, rank(&finding.guarantee)));
+    findings.sort_by_key(|finding| {
+        (!finding.is_violation, !finding.breaks_promise(run), rank(&finding.guarantee))
+    });
     findings
 }
 

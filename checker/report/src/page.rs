@@ -15,7 +15,7 @@ use crate::{
     data::{PageData, embedded},
     diagram::{Diagram, diagram, ending},
     drawing::COLOURS,
-    faults::faults,
+    faults::{Fault, faults},
     findings::{Finding, Step, findings, replaced_writers},
     leaders, logs,
     nodes::{NodeLane, lanes},
@@ -28,7 +28,7 @@ use checker::{
     history::{Access, EventKind},
     maelstrom::Promise,
     registry,
-    text::{counted, printable, quoted},
+    text::{counted, listed, printable, quoted, shortened},
 };
 
 const STYLE: &str = include_str!("page/style.css");
@@ -50,6 +50,12 @@ const LAST_MESSAGES: &str = "The last messages";
 
 const CYCLE: &str = "A cycle of dependencies between transactions";
 
+/// Maximum number of characters of the title.
+const TITLE_MAX: usize = 160;
+
+/// Maximum number of faults on the first screen.
+const CAUSES_MAX: usize = 4;
+
 /// Maximum number of operations that are shown of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
@@ -60,29 +66,31 @@ pub fn page(run: &Run) -> String {
     let findings = findings(run, &lanes, &faults);
     let data = embedded(&PageData::new(run, &lanes, &faults, &findings));
 
-    let title = title(run);
+    let title = failure(run, &findings).unwrap_or_else(|| name_of_run(run));
     let has_operations = !run.operations.is_empty();
     let has_logs = !run.printed.is_empty() || run.has_traffic();
-    let has_diagrams = !findings.is_empty() && (run.messages.is_some() || !run.events.is_empty());
+    let has_failed = !findings.is_empty() || !run.about.failures.is_empty();
+
+    // The first screen has the failure, its faults and its diagram.
+    let diagrams = if findings.is_empty() {
+        last_messages(run, &lanes)
+    } else {
+        run.messages.as_ref().map(|_| messages(run, &lanes, &findings))
+    };
     let body = html! {
         (header(run, &title))
-        @if let Some(time) = &run.about.stopped_at {
-            h2 { "Stopped at " (time) ", without a verdict" }
-        }
-        @for error in run.errors.iter().chain(&run.about.failures) {
-            p.error role="alert" { @for line in error.lines() { (line) " " br; } }
-        }
-        @if !run.verdicts().is_empty() {
-            section #verdicts {
-                h2 { (headline(run)) @if breaks_no_promise(run) { ", but no promise is broken" } }
-                @if !findings.is_empty() {
-                    @for sentence in replaced_writers(run, &lanes) { p.cause { (sentence) } }
+        div.overview {
+            div {
+                @if let Some(time) = &run.about.stopped_at {
+                    h2 { "Stopped at " (time) ", without a verdict" }
                 }
-                (leaders::summary(run, &lanes, !findings.is_empty()))
-                (verdicts(run, &findings))
+                @for error in run.errors.iter().chain(&run.about.failures) {
+                    p.error role="alert" { @for line in error.lines() { (line) " " br; } }
+                }
+                @if has_failed { (causes(run, &faults, findings.first())) }
+                (verdicts_section(run, &lanes, &findings))
             }
-        } @else {
-            (leaders::summary(run, &lanes, false))
+            @if let Some(diagrams) = diagrams { (diagrams) }
         }
         @if let Some(text) = &run.stacks { (stacks::section(text)) }
         @if has_operations { (timeline(run, !faults.is_empty())) }
@@ -90,14 +98,10 @@ pub fn page(run: &Run) -> String {
         @if has_logs { (logs::section(run, &faults, &findings)) }
         @if has_operations {
             @if run.clock.is_time { (charts()) }
-            @if has_diagrams {
-                (messages(run, &lanes, &findings))
-            } @else if run.has_traffic() {
-                (last_messages(run, &lanes))
-            }
+            (traffic::losses(run))
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
-        (commands(run, !findings.is_empty() || !run.about.failures.is_empty()))
+        (commands(run, has_failed))
         script #data type="application/json" { (PreEscaped(&data)) }
     };
 
@@ -145,16 +149,66 @@ pub fn document(title: &str, body: &Markup, script: &str) -> String {
 }
 
 /// The name of the scenario, or else of the history's file.
-fn title(run: &Run) -> String {
+fn name_of_run(run: &Run) -> String {
     let file = Path::new(&run.path).file_name().unwrap_or_default().to_string_lossy();
     printable(run.about.scenario.as_deref().unwrap_or(&file)).into_owned()
 }
 
+/// What went wrong, in one clause. `None` if nothing did.
+fn failure(run: &Run, findings: &[Finding]) -> Option<String> {
+    let violation = findings.first().filter(|finding| finding.is_violation);
+    let sentence = match (violation, run.about.failures.first()) {
+        (Some(finding), _) if finding.breaks_promise(run) => &finding.sentence,
+        (_, Some(failure)) => failure,
+        (violation, None) => &violation?.sentence,
+    };
+
+    let clause = sentence.lines().next()?.split("; ").next()?;
+    Some(shortened(&printable(clause), TITLE_MAX))
+}
+
+/// The last faults before a failure. In a shrunk run, these are the faults that it needs.
+fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Markup {
+    let end = finding.and_then(|finding| finding.steps.last()).map_or(u64::MAX, |step| step.to);
+    let before = &faults[..faults.partition_point(|fault| fault.from <= end)];
+    let (earlier, shown) = before.split_at(before.len().saturating_sub(CAUSES_MAX));
+
+    html! {
+        @if !shown.is_empty() {
+            section #faults {
+                h2 { "Faults before the failure" }
+                @if !earlier.is_empty() {
+                    p.muted { "The timeline has " (counted(earlier.len(), "earlier fault")) "." }
+                }
+                ul {
+                    @for fault in shown {
+                        li {
+                            span.time { (run.clock.text(fault.from)) } " "
+                            span {
+                                (fault.text)
+                                @if fault.from < fault.to {
+                                    " " small { "(until " (run.clock.text(fault.to)) ")" }
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
 fn header(run: &Run, title: &str) -> Markup {
+    let name = name_of_run(run);
+    let has_failed = title != name;
+    let about = Vec::from_iter(has_failed.then_some(&name).into_iter().chain(&run.about.title));
+
     html! {
         header {
-            h1 { (title) }
-            @if let Some(title) = &run.about.title { p.title { (title) } }
+            h1.failed[has_failed] { (title) }
+            @if let Some((first, rest)) = about.split_first() {
+                p.title { (first) @for part in rest { ": " (part) } }
+            }
             p.muted { (summary(run)) }
             @for line in &run.about.statistics { p.muted { (line) } }
             @if let (Some(analysis), None) = (&run.analysis, &run.about.scenario) {
@@ -187,7 +241,10 @@ fn summary(run: &Run) -> String {
         info: count(EventKind::Info),
     });
     let all = counted(ok.saturating_add(fail).saturating_add(info), "operation");
-    parts.push(format!("{all}: {ok} ok, {fail} failed, {info} with an unknown outcome"));
+    let counts = [(ok, "ok"), (fail, "failed"), (info, "with an unknown outcome")];
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    let counts = Vec::from_iter(counts.map(|(count, outcome)| format!("{count} {outcome}")));
+    parts.extend((!counts.is_empty()).then(|| format!("{all}: {}", counts.join(", "))));
     parts.join(" · ")
 }
 
@@ -209,12 +266,12 @@ fn headline(run: &Run) -> String {
         ([only], ..) => {
             format!("{}: {}", only.guarantee.replace('_', " "), only.checked.verdict.word())
         }
-        (_, 0, 0) => format!("All {checked} checked guarantees hold"),
+        (_, 0, 0) => format!("All {checked} checks hold"),
         (_, 0, unknown) => {
-            format!("No violation; {unknown} of {checked} guarantees could not be checked")
+            format!("No violation; {unknown} of {checked} checks have no verdict")
         }
-        (_, 1, _) => format!("1 of {checked} guarantees is violated"),
-        (_, violated, _) => format!("{violated} of {checked} guarantees are violated"),
+        (_, 1, _) => format!("1 of {checked} checks is violated"),
+        (_, violated, _) => format!("{violated} of {checked} checks are violated"),
     }
 }
 
@@ -224,6 +281,23 @@ fn breaks_no_promise(run: &Run) -> bool {
     let are_optional =
         violated.iter().all(|named| run.about.not_promised.contains(&named.guarantee));
     run.about.failures.is_empty() && !violated.is_empty() && are_optional
+}
+
+fn verdicts_section(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
+    if run.verdicts().is_empty() {
+        return leaders::summary(run, lanes, false);
+    }
+
+    html! {
+        section #verdicts {
+            h2 { (headline(run)) @if breaks_no_promise(run) { ", but no promise is broken" } }
+            @if !findings.is_empty() {
+                @for sentence in replaced_writers(run, lanes) { p.cause { (sentence) } }
+            }
+            (leaders::summary(run, lanes, !findings.is_empty()))
+            (verdicts(run, findings))
+        }
+    }
 }
 
 fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
@@ -237,8 +311,21 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
             }
             @for note in &checked.notes { p.muted { "Note: " (note) } }
         }
-        @for (number, finding) in findings.iter().enumerate() {
-            (finding_details(run, number, finding))
+        @if let Some((first, others)) = findings.split_first() {
+            (finding_details(run, 0, first))
+
+            // One bug usually violates several checks.
+            @if !others.is_empty() {
+                details.others {
+                    summary {
+                        "Also found: "
+                        (listed(others.iter().map(|other| other.heading().0.replace('_', " "))))
+                    }
+                    @for (number, other) in (1..).zip(others) {
+                        (finding_details(run, number, other))
+                    }
+                }
+            }
         }
 
         @if !unknown.is_empty() {
@@ -281,7 +368,7 @@ fn finding_details(run: &Run, number: usize, finding: &Finding) -> Markup {
                 ": " span { (breakable(sentence)) }
             }
             @if let Some(summary) = meaning(&finding.guarantee).filter(|_| finding.is_violation) {
-                p.muted { "Violated guarantee: " (summary) }
+                p.muted { "The check requires: " (summary) }
             }
 
             @if !finding.evidence.premises.is_empty() {
@@ -448,46 +535,37 @@ fn charts() -> Markup {
 fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
     html! {
         section #messages {
-            h2 { "Messages around the evidence" }
-            @if run.messages.is_none() {
-                p.muted {
-                    "No messages were recorded: there is no messages.jsonl next to the history."
-                    @if !run.about.is_repeatable() && run.has_unknown_protocol {
-                        " The traffic of servers is recorded only in virtual time."
-                    }
-                }
-            } @else {
-                @for (number, finding) in findings.iter().enumerate() {
-                    figure data-diagram=(number) hidden[number > 0] {
-                        @match diagram(run, lanes, finding) {
-                            Some(Diagram { drawing, size }) => (drawing.embedded(size, DIAGRAM)),
-                            None => p.muted {
-                                "The evidence of " (name(&finding.guarantee))
-                                " includes no messages."
-                            }
+            h2 { (DIAGRAM) }
+            @for (number, finding) in findings.iter().enumerate() {
+                figure data-diagram=(number) hidden[number > 0] {
+                    @match diagram(run, lanes, finding) {
+                        Some(Diagram { drawing, size }) => (drawing.embedded(size, DIAGRAM)),
+                        None => p.muted {
+                            "The evidence of " (name(&finding.guarantee)) " includes no messages."
                         }
                     }
                 }
-                (diagram_legend(run))
-                (traffic::losses(run))
             }
+            (diagram_legend(run))
         }
     }
 }
 
-/// The traffic of a run without a violation: its end if the run was cut short, and its losses.
-fn last_messages(run: &Run, lanes: &[NodeLane]) -> Markup {
+/// The last messages of a run that a crash or `--until` has cut short.
+fn last_messages(run: &Run, lanes: &[NodeLane]) -> Option<Markup> {
     let is_cut_short = !run.about.failures.is_empty() || run.about.stopped_at.is_some();
-    html! {
-        section #messages {
-            @if is_cut_short && let Some(Diagram { drawing, size }) = ending(run, lanes) {
-                h2 { (LAST_MESSAGES) }
-                figure { (drawing.embedded(size, LAST_MESSAGES)) }
-                (diagram_legend(run))
-            }
-            (traffic::losses(run))
-        }
+    if !is_cut_short || run.messages.is_none() || !run.clock.is_time {
+        return None;
     }
+
+    let Diagram { drawing, size } = ending(run, lanes)?;
+    Some(html! {
+        section #messages {
+            h2 { (LAST_MESSAGES) }
+            figure { (drawing.embedded(size, LAST_MESSAGES)) }
+            (diagram_legend(run))
+        }
+    })
 }
 
 fn diagram_legend(run: &Run) -> Markup {
@@ -582,7 +660,7 @@ fn commands(run: &Run, is_wrong: bool) -> Markup {
     if !run.about.own_checks {
         commands.push(("Check the history again", format!("splitbrain check {path}")));
     }
-    let export = format!("splitbrain report {path} --format chrome-trace -o trace.json");
+    let export = format!("splitbrain check {path} --out trace.json");
     commands.push(("Open the run in Perfetto", export));
 
     html! {

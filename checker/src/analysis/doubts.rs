@@ -21,7 +21,7 @@ pub(super) fn nothing_observed(history: &History, model: ModelName) -> Option<&'
         ModelName::Queue => "nothing was observed: no dequeue or drain succeeded",
         ModelName::Kafka => "nothing was observed: no poll succeeded",
         _ if has_blind_reads => {
-            "nothing was observed: every read returned nil, which matches any value; see --nil-read"
+            "nothing was observed: every read returned nil, which matches any value; see --set nil_read"
         }
         _ => "nothing was observed: no read succeeded",
     })

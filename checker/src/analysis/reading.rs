@@ -12,7 +12,7 @@ pub(super) fn describe(history: &History, model: ModelName) -> Vec<String> {
     let mut lines = Vec::new();
 
     if history.reading().keys == Some(Keys::Independent) {
-        lines.push("each value is [key, value] (--keys independent)".to_owned());
+        lines.push("each value is [key, value] (--set keys=independent)".to_owned());
     }
     if (is_register && history.has("read")) || model == ModelName::Counter {
         lines.push(nil_read(history).to_owned());
@@ -48,18 +48,18 @@ pub(super) fn describe(history: &History, model: ModelName) -> Vec<String> {
 
 fn nil_read(history: &History) -> &'static str {
     match history.nil_read() {
-        NilRead::Absent => "a read of nil means that there is no value (--nil-read absent)",
-        NilRead::Any => "a read of nil matches any value, as in Knossos (--nil-read any)",
+        NilRead::Absent => "a read of nil means that there is no value (--set nil_read=absent)",
+        NilRead::Any => "a read of nil matches any value, as in Knossos (--set nil_read=any)",
     }
 }
 
 fn failed_cas(history: &History) -> &'static str {
     if history.failed_cas() == FailedCas::Mismatch {
-        "a failed cas found another value (--failed-cas mismatch)"
+        "a failed cas found another value (--set failed_cas=mismatch)"
     } else if history.operations().iter().any(|cas| cas.is_failed() && cas.has_observed()) {
         "a failed cas with a token found another value; any other did not happen"
     } else {
-        "a failed cas did not happen (--failed-cas did-not-happen)"
+        "a failed cas did not happen (--set failed_cas=did-not-happen)"
     }
 }
 

@@ -86,7 +86,7 @@ impl Check for Bank {
             (None, _) => checked.verdict = Verdict::unknown("no read returned the balances"),
             (Some(total), None) => {
                 checked.notes.push(format!(
-                    "the total is taken from the first read as {total}; see --total"
+                    "the total is taken from the first read as {total}; see --set total"
                 ));
             }
             _ => {}

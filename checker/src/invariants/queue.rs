@@ -96,7 +96,8 @@ impl Check for Queue {
             checked.notes.push(format!("not checked: {late} enqueued after the last drain began"));
         }
         if checked.anomalies.iter().any(|anomaly| !anomaly.forbidden) {
-            let note = "duplicated elements are allowed, as in Jepsen; see --forbid-duplicates";
+            let note =
+                "duplicated elements are allowed, as in Jepsen; see --set forbid_duplicates=true";
             checked.notes.push(note.to_owned());
         }
         Ok(checked)

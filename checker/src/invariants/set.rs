@@ -63,7 +63,7 @@ impl Check for Set {
             checked.notes.push(format!("not checked: {unread} added after the last read began"));
         }
         if !self.forbids_stale && checked.anomalies.iter().any(|anomaly| anomaly.name == "stale") {
-            let note = "stale elements are allowed, as in Jepsen; see --forbid-stale";
+            let note = "stale elements are allowed, as in Jepsen; see --set forbid_stale=true";
             checked.notes.push(note.to_owned());
         }
         Ok(checked)

@@ -141,10 +141,10 @@ impl<'h> Losses<'h> {
         let writers: BTreeSet<Node> = self.lost.iter().map(|loss| loss.write.node()).collect();
         let by = names(writers).map(|nodes| format!(" by {nodes}")).unwrap_or_default();
         let time = |loss: &Loss<'_>| loss.write.completion.map_or(0, |mark| mark.time);
-        let when = faults::period(time(first), time(last), events);
+        let when = faults::periods(self.lost.iter().map(time).collect(), events);
         if !by.is_empty() || when.is_some() {
             let subject = if is_one { "it was" } else { "all were" };
-            let when = when.map(|when| format!(" {when}")).unwrap_or_default();
+            let when = when.unwrap_or_default();
             why += &format!("; {subject} acknowledged{by}{when}");
         }
         why += &format!(" ({}{example})", if is_one { "" } else { "the first: " });

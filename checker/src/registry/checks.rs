@@ -262,7 +262,7 @@ pub(super) const ALL: &[Entry] = &[
         name: "set",
         summary: "A set loses no element, and has only elements that were added, each once.",
         definition: "No element is lost, unexpected or duplicated. A stale element, which a \
-            read lacks and a later one has, is allowed unless --forbid-stale is \
+            read lacks and a later one has, is allowed unless --set forbid_stale=true is \
             given.",
         source: JEPSEN,
         needs: "A history of add and read, with a read after the adds.",
@@ -282,7 +282,7 @@ pub(super) const ALL: &[Entry] = &[
         name: "queue",
         summary: "Every acknowledged element comes out of a queue, and no other does.",
         definition: "No element is lost or invented. The order is not checked. An element may \
-            come out more often than it was enqueued, unless --forbid-duplicates is given. An \
+            come out more often than it was enqueued, unless --set forbid_duplicates=true is given. An \
             indeterminate dequeue may have taken one element, and an indeterminate drain all.",
         source: JEPSEN,
         needs: "A history of enqueue and dequeue. If elements are left, it must end with a drain, \
@@ -293,7 +293,7 @@ pub(super) const ALL: &[Entry] = &[
         name: "bank",
         summary: "Transfers between accounts keep the total constant.",
         definition: "Every read has the same accounts, a balance for each, and the same total. \
-            No balance is negative, unless --allow-negative is given.",
+            No balance is negative, unless --set allow_negative=true is given.",
         source: JEPSEN,
         needs: "A history of transfer and read, with an ok read.",
         evidence: "The read, and the first read if the two differ.",

@@ -129,12 +129,12 @@ const OTHERS: &[(&str, &str)] = &[
     (
         "duplicated",
         "A read of a set returned an element twice. Or an element came out of a queue more often \
-         than it was enqueued, which is allowed unless --forbid-duplicates is given.",
+         than it was enqueued, which is allowed unless --set forbid_duplicates=true is given.",
     ),
     (
         "stale",
         "A read of a set lacks an element that was known before the read began, and a later \
-         read has it. This is allowed unless --forbid-stale is given.",
+         read has it. This is allowed unless --set forbid_stale=true is given.",
     ),
     ("too-low", "A read of a counter is less than the least sum that the adds allow."),
     ("too-high", "A read of a counter is more than the greatest sum that the adds allow."),
@@ -143,7 +143,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("nil-balance", "A read of a bank has an account without a balance."),
     (
         "negative-balance",
-        "A read of a bank has a balance below zero. This is allowed with --allow-negative.",
+        "A read of a bank has a balance below zero. This is allowed with --set allow_negative=true.",
     ),
     ("shared-offset", "Two messages of a log have the same offset."),
     ("duplicate", "One message of a log is at two offsets."),

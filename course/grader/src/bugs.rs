@@ -18,7 +18,7 @@ pub const BUGS: &str = "sim/bugs";
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bug {
-    /// The rule of `docs/protocol.md` that it breaks, or the part of the store.
+    /// The rule of `docs/store/protocol.md` that it breaks, or the part of the store.
     pub rule: String,
     /// The mistake.
     pub title: String,

@@ -33,7 +33,7 @@ impl Exam {
     pub(crate) fn question(&self) -> String {
         format!(
             "This store has a bug. The trace below is the shortest one that exposes it.\n\n{}\n\
-             1. Which rule of docs/protocol.md does the store violate?\n\
+             1. Which rule of docs/store/protocol.md does the store violate?\n\
              2. Which is the first step that differs from a correct store?\n\n\
              Answer: cargo lab exam --student {} --rule R1 --step 1\n",
             self.counterexample.text, self.student

@@ -25,7 +25,7 @@ pub(crate) struct Lab {
     pub(crate) name: String,
     /// One-line description of the task.
     pub(crate) title: String,
-    /// The rule of `docs/protocol.md` to show for a failing run, unless the failed test names
+    /// The rule of `docs/store/protocol.md` to show for a failing run, unless the failed test names
     /// another.
     pub(crate) rule: Option<String>,
     /// Directories of test modules that the handout leaves out.

@@ -1,8 +1,8 @@
 //! The grader of the course: students write functions of the store, and the test bed checks them.
 //!
 //! A lab is data: `course/labs/NAME/lab.toml` names functions of the store, and the starter code
-//! that replaces their bodies. The store itself is the reference solution. `docs/teaching.md`
-//! describes the commands for instructors.
+//! that replaces their bodies. The store itself is the reference solution.
+//! `docs/course/teaching.md` describes the commands for instructors.
 //!
 //! | layer | files |
 //! |---|---|

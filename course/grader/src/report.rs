@@ -91,9 +91,9 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("the pattern is valid")
 }
 
-/// The text of a rule in `docs/protocol.md`.
+/// The text of a rule in `docs/store/protocol.md`.
 fn rule_text(root: &Path, rule: &str) -> Option<String> {
-    let text = fs::read_to_string(root.join("docs/protocol.md")).ok()?;
+    let text = fs::read_to_string(root.join("docs/store/protocol.md")).ok()?;
     let start = text.find(&format!("\n- **{rule} "))? + 1;
 
     let rest = &text[start + 1..];

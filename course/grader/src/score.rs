@@ -266,7 +266,7 @@ impl Solution<'_> {
                 failure.get_or_insert_with(|| Failure {
                     summary: format!(
                         "{name}: your function says {verdict}\n\
-                         cargo splitbrain check {path} --guarantee {guarantee}"
+                         cargo splitbrain check {path} --check {guarantee}"
                     ),
                     run: fs::read_to_string(&history).ok(),
                     ..Failure::default()

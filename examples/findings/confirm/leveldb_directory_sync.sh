@@ -1,7 +1,7 @@
 #!/bin/bash
 # Shows without Splitbrain that LevelDB acknowledges a write to a new log before it syncs the
 # directory, and counts what a power loss then leaves. Needs root, strace and the packages of
-# docs/engines.md.
+# examples/engines/README.md.
 makefile=$(realpath "$(dirname "$0")/../../engines/Makefile")
 source "$(dirname "$0")/disk.sh"
 make --silent --file "$makefile" leveldb

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes NATS store one published message twice, without Splitbrain. See docs/findings.md.
+"""Makes NATS store one published message twice, without Splitbrain. See examples/findings/README.md.
 
     unshare -rn ./message_stored_twice.py NATS-SERVER [MESSAGE-ID]
 

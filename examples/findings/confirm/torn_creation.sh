@@ -1,6 +1,6 @@
 #!/bin/bash
 # Shows without Splitbrain that bbolt and LMDB cannot open a file whose first write was cut short.
-# A limit on the size of files makes the cut. Needs the packages of docs/engines.md.
+# A limit on the size of files makes the cut. Needs the packages of examples/engines/README.md.
 set -euo pipefail
 makefile=$(realpath "$(dirname "$0")/../../engines/Makefile")
 scratch=$(mktemp -d)

@@ -1,4 +1,4 @@
-//! Checks the steps of replicas against the rules of `docs/protocol.md`.
+//! Checks the steps of replicas against the rules of `docs/store/protocol.md`.
 //!
 //! Many mistakes need a second fault before a client notices them. An [`Audit`] sees every input
 //! and every effect of every replica, and reports the first step that breaks a rule. The simulator
@@ -79,7 +79,7 @@ impl fmt::Display for Incarnation {
 /// A broken rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Number of the rule in `docs/protocol.md`: 14 for R14.
+    /// Number of the rule in `docs/store/protocol.md`: 14 for R14.
     pub rule: u8,
     /// What happened, in one sentence that names the process.
     pub what: String,

@@ -1,5 +1,5 @@
 //! The conformance suite of [`Engine`]: one function holds any kind of engine to the whole
-//! contract. `docs/plug-in.md` shows its use.
+//! contract. `docs/store/plug-in.md` shows its use.
 //!
 //! | file | what the engine must survive |
 //! |---|---|

@@ -3,7 +3,7 @@
 //!
 //! The crate uses no sockets, files, threads, clocks or randomness, so the same code runs in the
 //! server, the simulator and the model checker. Comments and assertions refer to the numbered rules
-//! in `docs/protocol.md`.
+//! in `docs/store/protocol.md`.
 //!
 //! The protocol replicates a log from one writer, like Raft (Ongaro and Ousterhout, "In Search of
 //! an Understandable Consensus Algorithm", ATC 2014). Unlike Raft, it keeps the epoch, the writer

@@ -1,4 +1,4 @@
-//! The steps of `docs/plug-in.md`, and proof that the suite fails an engine with a flaw.
+//! The steps of `docs/store/plug-in.md`, and proof that the suite fails an engine with a flaw.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

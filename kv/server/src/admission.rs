@@ -6,7 +6,7 @@
 //! | `admission/log_limit.rs` | rate limit for log lines that outside callers can cause |
 //! | `kv::admission` | requests in flight, and their bytes |
 //!
-//! `docs/security.md` lists every limit with its default.
+//! `docs/store/security.md` lists every limit with its default.
 
 use std::sync::Arc;
 use std::time::Duration;

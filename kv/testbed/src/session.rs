@@ -29,7 +29,7 @@ pub enum Operation {
     Scan(Level),
 }
 
-/// Result of an operation. Its fields are those of a client's reply (`docs/systems.md`).
+/// Result of an operation. Its fields are those of a client's reply (`docs/testbed/systems.md`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Answer {
     /// Why the operation is not `ok`.

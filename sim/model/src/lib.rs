@@ -6,7 +6,7 @@
 //! resulting effects, as the driver's duties in `kv_core` require. The environment is modelled: the
 //! network (`network.rs`), the disks (`wal.rs`), the coordination service (`service.rs`), and the
 //! ghost state (`ghost.rs`) with the replies to clients and the promises between members.
-//! `docs/model.md` lists the abstractions and the reasons why they are sound.
+//! `docs/store/model.md` lists the abstractions and the reasons why they are sound.
 
 pub mod action;
 pub mod bounds;

@@ -33,8 +33,8 @@ const CHECKPOINT_OPERATIONS_MAX: u64 = 24;
 /// snapshot has this many.
 const SNAPSHOT_OPERATIONS_MAX: u64 = 3;
 /// Number of disk record updates required before an old copy may replace the disk. A more recent
-/// copy cannot be detected (`docs/storage.md`), and the first update may have been in flight when
-/// the copy was made.
+/// copy cannot be detected (`docs/store/storage.md`), and the first update may have been in flight
+/// when the copy was made.
 const RECORDS_SINCE_COPY: u64 = 2;
 
 impl SimCluster {

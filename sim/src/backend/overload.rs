@@ -49,7 +49,7 @@ const WRITE_BYTES: u64 = 300;
 const COPIES_MAX: f64 = 1.2;
 /// A link with a longer queue delays heartbeats so much that it counts as a failure.
 const QUEUE_MAX: Duration = Duration::from_millis(250);
-/// So does a link with less bandwidth (`docs/overload.md`).
+/// So does a link with less bandwidth (`docs/store/overload.md`).
 const BANDWIDTH_MIN: Bandwidth = Bandwidth(1_000_000);
 
 /// The outcomes of the writes of one client of a burst.

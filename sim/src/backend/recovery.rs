@@ -1,4 +1,5 @@
-//! Faults from which a cluster does not recover by itself. An operator follows `docs/runbook.md`.
+//! Faults from which a cluster does not recover by itself. An operator follows
+//! `docs/store/runbook.md`.
 
 use std::collections::BTreeSet;
 use std::error::Error;

@@ -1,8 +1,8 @@
 //! How long each fault may keep a shard from acknowledging writes, although enough of its members
 //! are healthy.
 //!
-//! The bounds follow from the config and from `docs/protocol.md`. Only a writer that falls silent
-//! costs a session timeout. One that can tell the others costs an election.
+//! The bounds follow from the config and from `docs/store/protocol.md`. Only a writer that falls
+//! silent costs a session timeout. One that can tell the others costs an election.
 
 use std::time::Duration;
 

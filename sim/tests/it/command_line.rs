@@ -143,7 +143,7 @@ fn installed_program_prints_commands_without_cargo() {
 /// Regression: the help described `--bin`, which only `splitbrain` has.
 #[test]
 fn help_mentions_only_flags_that_it_lists() {
-    for command in ["run", "replay", "shrink", "soak", "merge", "check", "report", "list"] {
+    for command in ["run", "replay", "shrink", "soak", "check"] {
         let help = text(&sim(&[command, "--help"]).stdout);
         let listed: Vec<_> = help.lines().filter(|line| line.trim().starts_with('-')).collect();
         assert!(!listed.is_empty(), "{command}: {help}");
@@ -159,10 +159,10 @@ fn help_mentions_only_flags_that_it_lists() {
 #[test]
 fn help_groups_only_the_commands_of_the_simulator() {
     let help = text(&sim(&["--help"]).stdout);
-    for part in ["Test a system:\n  run ", "Learn:\n  demo "] {
+    for part in ["Test a system:\n  soak ", "Learn:\n  demo "] {
         assert!(help.contains(part), "no `{part}` in: {help}");
     }
-    for part in ["\n  test ", "Try a cluster", "--bin"] {
+    for part in ["\n  test ", "\n  cluster ", "--bin"] {
         assert!(!help.contains(part), "`{part}` in: {help}");
     }
 }
@@ -265,8 +265,7 @@ fn short_scenario_needs_fewer_operations() {
 #[test]
 #[ignore = "nightly"]
 fn example_of_the_docs_works_as_printed() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scenarios.md");
-    let page = std::fs::read_to_string(page).unwrap();
+    let page = include_str!("../../../docs/store/simulator.md");
     let blocks: Vec<&str> = page.split("```").collect();
     let (dir, path) = file(blocks[1].strip_prefix("toml").unwrap());
     let out = dir.path().join("out");
@@ -319,8 +318,11 @@ const WRONG_FIELDS: [&str; 5] = [
 
 #[test]
 fn every_field_of_a_scenario_file_is_documented() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scenarios.md");
-    let page = std::fs::read_to_string(page).unwrap();
+    let page = concat!(
+        include_str!("../../../docs/store/simulator.md"),
+        include_str!("../../../docs/testbed/faults.md"),
+        include_str!("../../../docs/testbed/scenarios.md"),
+    );
     for wrong in WRONG_FIELDS {
         let (_dir, path) = file(wrong);
         let message = refusal(&["run", &path]);
@@ -332,7 +334,7 @@ fn every_field_of_a_scenario_file_is_documented() {
             let is_there = [format!("`{name}`"), format!("{name} = "), format!("[{name}]")]
                 .iter()
                 .any(|form| page.contains(form));
-            assert!(is_there, "docs/scenarios.md lacks `{name}`");
+            assert!(is_there, "the book lacks `{name}`");
         }
     }
 }

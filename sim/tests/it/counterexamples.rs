@@ -30,7 +30,7 @@ fn violates(report: &SeedReport, guarantee: Guarantee) -> bool {
 }
 
 fn file(name: &str) -> PathBuf {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/model");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/store/model");
     docs.join(name)
 }
 

@@ -278,9 +278,8 @@ fn incomplete_partitions_and_link_conditions_are_refused() {
 #[test]
 fn expectations_without_a_check_are_refused() {
     assert!(
-        refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n").starts_with(
-            "bad.toml:3: unknown guarantee \"linear\"; the guarantees are no_lost_write"
-        )
+        refusal("name = \"x\"\n[expect]\nlinear = \"holds\"\n")
+            .starts_with("bad.toml:3: unknown check \"linear\"; the checks are no_lost_write")
     );
     assert_eq!(
         refusal("name = \"x\"\n[expect.none]\nno_lost_write = \"broken\"\n"),

@@ -73,7 +73,7 @@ fn a_restarted_node_is_not_compared_with_its_dead_copy() {
     }
 }
 
-/// A limit of the protocol (`docs/storage.md`).
+/// A limit of the protocol (`docs/store/storage.md`).
 #[test]
 fn the_checker_reports_two_processes_that_vote_as_one_node() {
     let scenario = load("copy-beside-a-cut-off-original.toml");

@@ -268,7 +268,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
     let soaked = soak(file.to_str().unwrap());
     assert_eq!(soaked.status.code(), Some(1), "{}", text(&soaked.stderr));
     let stdout = text(&soaked.stdout);
-    assert!(stdout.starts_with(&format!("soak: seeds from {seed}, slice 0/1")), "{stdout}");
+    assert!(stdout.starts_with(&format!("soak: seeds from {seed}, into")), "{stdout}");
     assert!(stdout.contains("\n1 run in 00:0"), "{stdout}");
     assert!(stdout.contains(&format!(" 1 found, seed {seed}\n")), "{stdout}");
     assert!(stdout.contains(&format!("kept in {}/found\n", dir.display())));
@@ -298,7 +298,7 @@ fn interrupted_soak_prints_its_summary() {
 
     let unfenced = &["pause-past-lease", "--fencing", "none", "--keep", "violated"];
     for (signal, flags, code, found) in
-        [("-INT", &["calm"][..], 0, " 0 found"), ("-TERM", unfenced, 1, "kept in ")]
+        [("-INT", &["calm"][..], 0, "No failure was found"), ("-TERM", unfenced, 1, "kept in ")]
     {
         let out = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));

@@ -167,7 +167,7 @@ fn every_scenario_shows_the_violations_that_it_expects() {
 fn failures_in_the_docs_fail_unfenced_and_hold_fenced() {
     let out = tempfile::tempdir().unwrap();
     for name in ["lost-write", "split-brain", "writer-with-amnesia"] {
-        let file = format!("{}/../docs/faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+        let file = format!("{}/../docs/store/faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         shows_expected_violations(store().load(file.as_ref()).unwrap());
         let fenced = sim(&["run", &file, "--fencing", "epoch", "--seeds", "1..10"], out.path());
         assert_eq!(fenced.status.code(), Some(0), "{}", text(&fenced));

@@ -4,6 +4,7 @@
 
 mod backend;
 mod command;
+mod explain;
 mod finding;
 mod help;
 mod history;
@@ -25,23 +26,19 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use search::batch::RunnerConfig;
-use serde_json::json;
 use testbed::error::Error;
-use testbed::installed;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
-use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
 use testbed::run::runner::Batch;
-use testbed::spec::scenario::suite::{self, Suite};
-use testbed::spec::scenario::{SystemHooks, SystemUnderTest};
-use testbed::spec::system::{SHIPPED, System};
+use testbed::spec::scenario::SystemHooks;
+use testbed::spec::scenario::suite::Suite;
+use testbed::spec::system::System;
 
 pub(crate) use self::run::library::report_of;
 pub use self::run::write_pages;
@@ -84,18 +81,17 @@ fn program(host: Host) -> &'static str {
 
 /// Test a distributed system: inject faults, record a history, and check it.
 #[derive(Parser)]
-#[command(version, args_conflicts_with_subcommands = true, after_help = EXIT_CODES)]
+#[command(version, args_conflicts_with_subcommands = true)]
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
 }
 
-const EXIT_CODES: &str = "Exit codes: 0 PASS or KNOWN FAILURE, 1 FAIL, 2 usage error, unreadable \
-                          input or a system that does not start, 3 INCONCLUSIVE.";
+const EXIT_CODES: &str = "Exit codes: 0 PASS or KNOWN FAILURE, 1 FAIL, 2 ERROR, 3 INCONCLUSIVE.";
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run fault scenarios on a system, and print the verdicts
+    /// Run scenarios or saved findings, and print the verdicts
     ///
     /// A scenario names the workload and the faults. This command starts a cluster, injects the
     /// faults, records what the clients see, and checks that history.
@@ -106,8 +102,10 @@ enum Command {
     /// Example: splitbrain run leader-isolated --system etcd,redis
     #[command(after_help = EXIT_CODES)]
     Run {
-        /// Built-in scenario names, scenario files, or directories with findings [default: the
-        /// whole suite; with a command after --, `random`]
+        /// Scenarios, a suite, or directories with findings [default: a suite]
+        ///
+        /// A scenario is a built-in name or a file. The suites are common, application, upgrade and
+        /// kv. With a command after --, the default is the scenario `random`.
         #[arg(value_name = "NAME|FILE|DIR")]
         scenarios: Vec<String>,
         #[command(flatten)]
@@ -116,7 +114,16 @@ enum Command {
     #[cfg(not(madsim))]
     #[command(flatten)]
     Native(native::Command),
-    /// List the built-in scenarios and systems, and what is installed
+    /// Explain a word of the output, or print a built-in scenario or system
+    ///
+    /// Example: splitbrain explain no_lost_write
+    Explain {
+        /// A check, a fault, a workload, a scenario, a system, or any other term [default: list
+        /// the topics]
+        name: Option<String>,
+    },
+    /// List the built-in scenarios and systems, as `explain` does
+    #[command(hide = true)]
     List {
         /// List this suite [default: common; kv in the simulator]
         #[arg(long)]
@@ -124,11 +131,6 @@ enum Command {
         /// Print the scenarios as JSON
         #[arg(long)]
         json: bool,
-    },
-    /// Print a built-in system file or scenario, to use as a template
-    Show {
-        /// Name of the system or scenario
-        name: String,
     },
     #[command(flatten)]
     History(history::Command),
@@ -149,15 +151,25 @@ enum Command {
     )]
     #[command(mut_args = selection::hide_real_time)]
     Shrink(shrink::ShrinkFlags),
-    /// Search for failures until stopped, and shrink each one
+    /// Search for failures with random faults, and shrink each one
     ///
-    /// Example: splitbrain soak --bin ./raft.py -w lin-kv --for 2m
+    /// A soak first tests the findings that it has saved before. Without a limit, it then ends at
+    /// the first failure, or after about two minutes. Ctrl-C ends it at any time, and keeps all
+    /// findings.
+    ///
+    /// Example: splitbrain soak --bin ./raft.py -w lin-kv --for 10m
     #[command(after_help = EXIT_CODES)]
     Soak(soak::SoakFlags),
-    /// Merge the findings of several soaks, grouped by type of failure
-    #[command(after_help = EXIT_CODES)]
-    Merge(soak::MergeFlags),
 }
+
+/// Commands of version 0.4, and the words that have taken their place.
+const RENAMED: [(&str, &[&str]); 5] = [
+    ("show", &["explain"]),
+    ("merge", &["check"]),
+    ("up", &["cluster", "up"]),
+    ("exec", &["cluster", "exec"]),
+    ("down", &["cluster", "down"]),
+];
 
 /// Exit code for a usage error, unreadable input or a system that does not start.
 const EXIT_USAGE: u8 = Outcome::Error.exit_code();
@@ -178,16 +190,27 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     code
 }
 
-/// Reads the command line. Exits if it is invalid, or asks for the help or the version.
-fn parse_arguments(host: Host) -> Command {
+/// The commands and flags of a program, with their help.
+fn parser(host: Host) -> clap::Command {
     let parser = Arguments::command().name(program(host)).bin_name(program(host));
     let parser = if let Some(simulator) = host {
         help::of_simulator(<run::Flags as clap::Args>::augment_args(parser), simulator)
     } else {
         parser.arg_required_else_help(true)
     };
+    help::grouped(help::shortened(parser))
+}
 
-    let matches = help::grouped(parser).get_matches();
+/// Reads the command line. Exits if it is invalid, or asks for the help or the version.
+fn parse_arguments(host: Host) -> Command {
+    let mut words = Vec::from_iter(std::env::args_os());
+    if let Some((_, new)) =
+        RENAMED.iter().find(|(old, _)| words.get(1).is_some_and(|word| word == old))
+    {
+        words.splice(1..2, new.iter().map(OsString::from));
+    }
+
+    let matches = parser(host).get_matches_from(words);
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     // A simulator runs its suite without a command.
@@ -211,15 +234,14 @@ fn parse_flags<Flags: clap::Args>(arguments: &[OsString]) -> Result<Flags, Error
 
 fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
     match command {
-        Command::Run { scenarios, flags } => run::command(host, &scenarios, &flags),
-        Command::List { suite, json } => list(host, suite, json),
-        Command::Show { name } => show(&name),
-        Command::History(command) => Ok(history::run(command)),
+        Command::Run { scenarios, flags } => run::command(host, scenarios, flags),
+        Command::Explain { name } => explain::run(host, name.as_deref()),
+        Command::List { suite, json } => explain::list(host, suite, json),
+        Command::History(command) => history::run(host, command),
         Command::Demo => demo(host).map(exit_code),
         Command::Replay(flags) => replay::run(host, &flags),
         Command::Shrink(flags) => shrink::run(host, &flags),
-        Command::Soak(flags) => soak::run(host, &flags),
-        Command::Merge(flags) => soak::merge(host, &flags),
+        Command::Soak(flags) => soak::run(host, flags),
         #[cfg(not(madsim))]
         Command::Native(command) => native::run(command),
     }
@@ -237,60 +259,6 @@ fn demo(host: Host) -> Result<Outcome, Error> {
 
 fn default_suite(host: Host) -> Suite {
     if host.is_some() { Suite::Kv } else { Suite::Common }
-}
-
-fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error> {
-    let mut names: Vec<_> = suite.unwrap_or(default_suite(host)).names().collect();
-    if suite.is_none() && host.is_none() {
-        let is_own = |name: &&str| Suite::Common.names().all(|common| common != *name);
-        names.extend(Suite::Upgrade.names().filter(is_own));
-    }
-
-    let titles = names.into_iter().map(|name| (name, suite::title(name).unwrap_or_default()));
-    if json {
-        let all: Vec<_> =
-            titles.map(|(name, title)| json!({ "name": name, "title": title })).collect();
-        print(&format!("{:#}\n", json!(all)));
-        return Ok(ExitCode::SUCCESS);
-    }
-
-    for (name, title) in titles {
-        print(&format!("{name:<30} {title}\n"));
-    }
-    if host.is_none() {
-        list_systems()?;
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn list_systems() -> Result<(), Error> {
-    print("\nSystems, and their variants:\n");
-    for (name, _) in SHIPPED {
-        let system = Arc::new(System::find(name)?);
-        let variants = listed(system.variants().iter().map(|variant| &variant.name));
-        print(&format!("{name:<30} {variants}\n"));
-
-        let scenario = SystemUnderTest::new(system.clone()).find("no-faults")?.scenario;
-        match installed::version(scenario.topology()) {
-            Some(Ok(version)) => print(&format!("    installed: {version}\n")),
-            Some(Err(missing)) => print(&format!("    not installed: {}\n", missing.hint)),
-            None => {}
-        }
-    }
-    Ok(())
-}
-
-fn show(name: &str) -> Result<ExitCode, Error> {
-    let system = SHIPPED.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
-    let scenario = suite::find(name).map(|shipped| shipped.text);
-    let Some(text) = system.or(scenario) else {
-        return Err(Error::Usage(format!(
-            "no system or scenario is called \"{name}\"; run `list` to see the names"
-        )));
-    };
-
-    print(text);
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Default directory of the runs, in the working directory.

@@ -1,4 +1,4 @@
-//! A Compose file as a system. `docs/images.md` is the reference.
+//! A Compose file as a system. `docs/testbed/compose.md` is the reference.
 //!
 //! ```text
 //! compose.yaml ── compose config ──► project ──► the text of a system file ──► System

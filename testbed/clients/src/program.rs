@@ -1,5 +1,5 @@
 //! A built-in client as a client program: one request on each line of stdin, one reply on each line
-//! of stdout. `docs/systems.md` describes the protocol.
+//! of stdout. `docs/testbed/systems.md` describes the protocol.
 
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;

@@ -9,7 +9,7 @@ use testbed::workload::settings::EMPTY_VALUE;
 /// The beginning of the name of every key, table and stream. A client touches no other.
 pub(super) const PREFIX: &str = "splitbrain";
 
-/// A request as `docs/systems.md` and `docs/workloads.md` describe it.
+/// A request as `docs/testbed/systems.md` and `docs/testbed/workloads.md` describe it.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Request {

@@ -190,7 +190,7 @@ pub enum Error {
         why: String,
     },
     /// This machine or a program does not allow virtual time.
-    #[error("{why}\nTo do without virtual time, pass --real-time to `run`, `test` or `soak`")]
+    #[error("{why}\nTo do without virtual time, pass --backend real to `run`, `test` or `soak`")]
     NeedsRealTime {
         /// What is missing, or what the program did.
         why: String,

@@ -25,6 +25,8 @@ pub struct Wording<'a> {
     hosts: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// The receiver of the message at the point, once that has been reached.
     receiver: Option<Endpoint>,
+    /// Whether a point says how many calls it waits for. With its time, that is of no interest.
+    counts_calls: bool,
 }
 
 impl<'a> Wording<'a> {
@@ -40,7 +42,7 @@ impl<'a> Wording<'a> {
         for part in topology.parts() {
             hosts.insert(Target::from(&part), part.hosts.into_iter().collect());
         }
-        Self { topology, hosts, receiver: None }
+        Self { topology, hosts, receiver: None, counts_calls: true }
     }
 
     /// Adds the hosts that some targets have turned out to be.
@@ -86,11 +88,12 @@ impl<'a> Wording<'a> {
         let is_own = watched.is_some() && fault.targets() == std::slice::from_ref(&point.node);
 
         let since = match &scheduled.start {
+            Start::StartUp => " during start-up".to_owned(),
+            _ if !self.counts_calls => String::new(),
             Start::At(at) if at.is_zero() => String::new(),
             Start::At(at) => format!(", counting from {}", HumanDuration(*at)),
             Start::When(trigger) => format!(", counting from the event `{trigger}`"),
             Start::After(count) => format!(", counting after {count}"),
-            Start::StartUp => " during start-up".to_owned(),
         };
         format!("{}{outcome}, {}{since}", self.fault(&fault), self.point(point, is_own))
     }
@@ -118,6 +121,22 @@ impl<'a> Wording<'a> {
             (None, Some(end)) => format!("{what}; this lasts {end}"),
             (None, None) => what,
         }
+    }
+
+    /// A fault that has begun at a time, in nanoseconds: "at 3.100 s, for 2s: n1 is paused".
+    #[must_use]
+    pub fn dated(self, scheduled: &ScheduledFault, time: u64) -> String {
+        if scheduled.start == Start::StartUp {
+            return self.timed(scheduled);
+        }
+
+        let end = match scheduled.end {
+            End::Until(end) => format!(", until {}", HumanDuration(end)),
+            End::For(length) => format!(", for {}", HumanDuration(length)),
+            End::WithTheWorkload | End::Never => String::new(),
+        };
+        let what = Self { counts_calls: false, ..self }.scheduled(scheduled);
+        format!("at {}{end}: {what}", checker::text::seconds(time))
     }
 
     /// The roles among these targets that can be vacant: "the leader or a follower".
@@ -177,18 +196,19 @@ impl<'a> Wording<'a> {
             Call::Unlink => ("removal of a file", "by"),
         };
         let matching = matching.as_ref().map(|pattern| format!(" matching `{pattern}`"));
-        let call = format!("{} {noun}{}", ordinal(*nth), matching.unwrap_or_default());
+        let call = format!("{noun}{}", matching.unwrap_or_default());
 
-        if is_own {
-            return format!("just {side} its {call}");
+        if is_own && self.counts_calls {
+            return format!("just {side} its {} {call}", ordinal(*nth));
         }
-        if self.only_host(node).is_some() {
-            return format!("just {side} the {call} {by} {}", self.group(node));
+        let article = if self.counts_calls { format!("the {}", ordinal(*nth)) } else { "a".into() };
+        if is_own || self.only_host(node).is_some() {
+            return format!("just {side} {article} {call} {by} {}", self.group(node));
         }
 
         let caller = self.hosts.get(&Target::Caller).and_then(BTreeSet::first);
         let here = caller.map(|host| format!(" (here {host})")).unwrap_or_default();
-        format!("just {side} the {call} {by} {}{here}", self.any_of(node))
+        format!("just {side} {article} {call} {by} {}{here}", self.any_of(node))
     }
 
     /// Replaces the targets by their words. No host is named on both sides of a cut.

@@ -41,7 +41,7 @@ pub enum Error {
     Escape(io::Error),
     #[error("{error}, or remove the cache {cache}")]
     Cache { cache: PathBuf, error: Box<Self> },
-    #[error("{limit} clusters exist already; run `splitbrain down`")]
+    #[error("{limit} clusters exist already; run `splitbrain cluster down`")]
     TooManyClusters { limit: u8 },
     #[error("the data of {0} is no longer on its small disk; do not move or unmount {{dir}}/data")]
     NoSmallDisk(Endpoint),

@@ -207,7 +207,7 @@ pub fn shrink(
 
 /// The error for a run without the symptom. It says how to find a better seed.
 fn nothing_to_shrink(scenario: &Scenario, seed: u64, options: &Options) -> Error {
-    let seeds = format!("--seeds 1..{}", Budget::of(scenario).advised_seeds);
+    let seeds = format!("--runs {}", Budget::of(scenario).advised_seeds);
     let wanted = options.symptom.as_ref();
 
     Error::NothingToShrink {

@@ -31,7 +31,7 @@ mod tally;
 mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -44,7 +44,7 @@ use testbed::run::result::{Failure, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::ScenarioFile;
 
-pub use self::dir::{open, resume, tallies};
+pub use self::dir::{lock, open, resume, tallies};
 pub use self::findings::Keep;
 use self::findings::Triage;
 pub use self::merge::{Kind, merge, table, write_joined};
@@ -55,7 +55,7 @@ use self::trials::Trials;
 pub use super::finding::Finding;
 use crate::aborted;
 use crate::draw::Intent;
-use crate::pool;
+use crate::{pool, shrink};
 
 /// Time between two saves of the tally.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -156,8 +156,11 @@ pub trait Control: Sync {
     /// The tally has been saved. The soak goes on, or ends with an error.
     fn saved(&self, _tally: &Tally) {}
 
-    /// A failure seems to be new. It is confirmed and shrunk next.
-    fn found(&self, _finding: &Finding) {}
+    /// A failure seems to be new, and has a first report. It is confirmed and shrunk next.
+    fn found(&self, _finding: &Finding, _report: &Path) {}
+
+    /// A run has ended that shrinks a failure, which had `faults_before` faults.
+    fn shrinking(&self, _faults_before: usize, _progress: &shrink::Progress) {}
 
     /// The runs that confirm and shrink such a failure have ended.
     fn examined(&self) {}

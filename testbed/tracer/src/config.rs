@@ -30,7 +30,7 @@ pub struct Config {
     pub date: Duration,
     /// Whether the machines share no state, and keep none but what is on their disks. Their roots
     /// are then read-only, and the calls that would show what other machines do fail.
-    /// `docs/hermetic.md` has the rules.
+    /// `docs/course/hermetic.md` has the rules.
     pub is_hermetic: bool,
     /// What the run may cost. By default only endless loops end it.
     pub budget: Option<Budget>,

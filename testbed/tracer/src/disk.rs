@@ -3,7 +3,7 @@
 //! Programs work on real files, which play the part of the page cache. Before each change, an undo
 //! log saves what the change destroys. A sync, or write-back by age, drops the log. A power loss
 //! applies it. So whatever the model misses or drops counts as durable: that can hide a bug, but
-//! cannot invent one. `docs/virtual-disks.md` states the model for users, and
+//! cannot invent one. `testbed/tracer/docs/disks.md` states the model for users, and
 //! `tests/it/ext4.rs` compares it with a real ext4.
 //!
 //! | file | content |

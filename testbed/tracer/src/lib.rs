@@ -32,7 +32,7 @@
 //! ```
 //!
 //! The crate is empty except on Linux x86-64. `SECURITY.md` says what a machine protects, and
-//! `docs/virtual-time.md` what a seed does not cover.
+//! `testbed/tracer/docs/time.md` what a seed does not cover.
 //!
 //! Each row uses only those below it:
 //!

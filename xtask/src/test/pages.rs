@@ -7,9 +7,6 @@
 //! The caller supplies the programs, so `cargo sim`, `cargo model` and `cargo splitbrain` compile
 //! nothing. CI takes those of the tests, and the nightly installs them as a user does.
 //! `cargo xtask` only looks up its command, since those two are what it would run.
-//!
-//! `docs/your-node.md` has a test of its own in `testbed/cli/tests/it/nodes.rs`, because its reader
-//! edits a program between the commands.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,15 +21,16 @@ use grader::files::copy_tree;
 use crate::steps::captured;
 
 /// The pages, each with the tools that it needs (`tools.rs`).
-pub(crate) const PAGES: [(&str, &[&str]); 8] = [
+pub(crate) const PAGES: [(&str, &[&str]); 9] = [
     ("README.md", &["servers", "virtual time"]),
-    ("docs/store.md", &[]),
-    ("docs/tour.md", &[]),
-    ("docs/ci.md", &["servers", "virtual time"]),
-    ("docs/your-application.md", &["applications"]),
-    ("docs/your-engine.md", &["engines"]),
-    ("docs/your-history.md", &["Python"]),
-    ("docs/your-system.md", &["servers"]),
+    ("docs/store/tutorial.md", &[]),
+    ("docs/course/tour.md", &[]),
+    ("docs/testbed/ci.md", &["servers", "virtual time"]),
+    ("docs/testbed/your-application.md", &["applications"]),
+    ("docs/testbed/your-engine.md", &["engines"]),
+    ("docs/testbed/your-history.md", &["Python"]),
+    ("docs/testbed/your-node.md", &["virtual time"]),
+    ("docs/testbed/your-server.md", &["servers"]),
 ];
 
 const PRELUDE: &str = r#"

@@ -86,7 +86,7 @@ const TOOLS: &[Tool] = &[
                 test \"$(uname -sm)\" = 'Linux x86_64' && unshare -Urmpf true",
     },
     Tool {
-        // The packages of docs/findings.md.
+        // The packages of examples/findings/README.md.
         name: "gallery",
         probe: "command -v micromamba && python3 -m pip --version && unshare -Urmpfn true && \
                 dpkg -s etcd-server redis-server postgresql mariadb-server zookeeper beanstalkd \

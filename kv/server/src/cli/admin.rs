@@ -18,7 +18,7 @@ use super::{Exit, print, print_error};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each command submits a request, which the cluster completes even if the command is interrupted. A
-command that conflicts with a pending request is refused. The runbook (docs/runbook.md) explains
+command that conflicts with a pending request is refused. The runbook (docs/store/runbook.md) explains
 when to use which command.
 
 Exit codes: 0 the change is in effect; 1 the request was refused, withdrawn, or is still pending;

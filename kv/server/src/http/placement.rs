@@ -60,7 +60,8 @@ pub(super) async fn change(
     let command = match serde_json::from_slice(&body) {
         Ok(command) => command,
         Err(error) => {
-            let why = format!("invalid change: {error}; docs/resharding.md lists the valid ones");
+            let why =
+                format!("invalid change: {error}; docs/store/resharding.md lists the valid ones");
             return refused(StatusCode::BAD_REQUEST, "invalid", &why);
         }
     };

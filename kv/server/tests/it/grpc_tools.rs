@@ -94,7 +94,7 @@ async fn client_in_python_works() {
     let mut client = Client::new(vec![address.clone()], ClientConfig::default());
     client.set("ready".into(), "yes".into()).await.ok().unwrap();
 
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/client.py");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/store/client.py");
     let said = tokio::task::spawn_blocking(move || python(&[script, &address]));
     let said = String::from_utf8(said.await.unwrap().unwrap().stdout).unwrap();
     assert!(said.contains("written") && said.contains("hello"), "{said}");

@@ -1,5 +1,5 @@
-//! Explanation of a step: facts about its result, each with the rule of `docs/protocol.md` that it
-//! follows.
+//! Explanation of a step: facts about its result, each with the rule of `docs/store/protocol.md`
+//! that it follows.
 //!
 //! Under the unfenced protocol some rules are left out (`kv/core/src/replica/fencing.rs`). Then the
 //! fact names the rule that is missing.

@@ -1,9 +1,9 @@
-//! The rules of the protocol, from `docs/protocol.md`: for the page of the rules, and for the
+//! The rules of the protocol, from `docs/store/protocol.md`: for the page of the rules, and for the
 //! titles of links to it.
 
 use pulldown_cmark::{Options, Parser, html};
 
-const PROTOCOL: &str = include_str!("../../../../docs/protocol.md");
+const PROTOCOL: &str = include_str!("../../../../docs/store/protocol.md");
 
 /// The page of the rules. Each rule has an anchor, such as `#R13`.
 pub(super) fn page() -> String {

@@ -15,7 +15,7 @@ fn names(list: &Value) -> Vec<&str> {
 }
 
 fn document(name: &str) -> String {
-    let path = format!("{}/../../docs/model/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../docs/store/model/{name}", env!("CARGO_MANIFEST_DIR"));
     fs::read_to_string(path).expect("a document")
 }
 
@@ -35,7 +35,7 @@ fn nine_steps_lose_write_and_can_be_undone() {
     let facts = &state["last"]["facts"];
     assert_eq!((&facts[1]["rule"], &facts[1]["is_omitted"]), (&json!(13), &json!(true)));
     let is_same = tab.get("diagram.svg") == document("lost-write.svg");
-    assert!(is_same, "the diagram differs from docs/model/lost-write.svg");
+    assert!(is_same, "the diagram differs from docs/store/model/lost-write.svg");
 
     let back = tab.post("go", &json!({ "position": 7 })).unwrap();
     assert_eq!(back["clients"]["ok"], json!([1]));
@@ -56,7 +56,7 @@ fn moves_of_the_tour_lose_write() {
     let playground = Playground::start(&["play", "--port", "0", "--no-browser"]);
     let tab = playground.tab();
     let mut state = tab.state();
-    let tour = document("../tour.md");
+    let tour = document("../../course/tour.md");
     let clicks = tour.lines().filter_map(|row| row.split(" | ").nth(1));
 
     for click in clicks.filter(|click| click.contains('`')) {

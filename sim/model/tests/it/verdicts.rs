@@ -120,10 +120,13 @@ fn diagram_in_the_book_is_up_to_date() {
     let trace = findings.counterexample(Property::NoLostWrite).expect("a split brain");
     let drawn = diagram::draw(trace);
 
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/model/lost-write.svg");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/store/model/lost-write.svg");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(path, &drawn).unwrap();
     }
     let kept = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(kept == drawn, "docs/model/lost-write.svg is out of date: BLESS=1 cargo test -p model");
+    assert!(
+        kept == drawn,
+        "docs/store/model/lost-write.svg is out of date: BLESS=1 cargo test -p model"
+    );
 }

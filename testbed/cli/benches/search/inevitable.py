@@ -47,7 +47,7 @@ def measure(flags, more, name):
     if code != 1:
         sys.exit(f"{name} was not bisected; see {output}")
 
-    run = (directory / output.read_text().partition("Page: ")[2].strip()).parent
+    run = (directory / output.read_text().partition("Report: ")[2].strip()).parent
     lines = map(json.loads, (run / "stderr.jsonl").read_text().splitlines())
     marks = [line["time"] for line in lines if "FAULTY STEP" in line["text"]]
     steps = sorted({round(time / 1e9, 3) for time in marks})

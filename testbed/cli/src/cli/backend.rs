@@ -18,8 +18,9 @@ use super::{Host, names};
 /// Flags that look inside a run of real programs.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
 pub(super) struct Inspection {
-    /// Stop at a time such as 12.5s, or at the first log line that matches a regular expression;
-    /// keep each node's files, stacks and core
+    /// Stop at a time or at a log line, and keep each node's files, stacks and core
+    ///
+    /// The value is a time such as 12.5s, or a regular expression.
     #[arg(long, value_name = "TIME|PATTERN")]
     pub(super) until: Option<Until>,
     /// Write the traffic of the servers to this file, for Wireshark or tcpdump

@@ -24,8 +24,7 @@ pub(super) struct CommandFlags {
     /// When the command after -- must pass, if the system has faults [default: after-recovery]
     #[arg(long, value_name = "WHEN")]
     pub(super) judge: Option<Judged>,
-    /// Run this command as the workload, such as `pytest tests/`; with --bin, pass these arguments
-    /// to that program
+    /// A command to run as the workload, or the arguments of --bin
     #[arg(last = true, value_name = "COMMAND")]
     pub(super) arguments: Vec<String>,
 }

@@ -24,7 +24,10 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn open(host: Host, argument: &str, flags: &Selection) -> Result<Self, Error> {
-        let plain = |name| Ok(Self { name, finding: None, selection: flags.clone() });
+        let plain = |name| {
+            let selection = flags.clone().or_found_here(host)?;
+            Ok(Self { name, finding: None, selection })
+        };
         let Some(dir) = finding::dir_of(argument) else { return plain(argument.to_owned()) };
 
         let of_saved_run = dir.join(ORIGINAL).display().to_string();
@@ -78,7 +81,7 @@ pub(super) fn completed(
 
     // A scenario file must not choose what runs on a system that the user has named.
     let mut flags = flags.clone();
-    if names_system(&flags) && Path::new(argument).is_file() {
+    if flags.names_system() && Path::new(argument).is_file() {
         return Ok(flags);
     }
 
@@ -129,7 +132,7 @@ fn check_harmless(
 
     // Of the backends in real time, only `local` protects the receiver's files.
     let is_chosen =
-        flags.backend.is_some() || (flags.program.real_time && flags.program.bin.is_some());
+        flags.named_backend().is_some() || (flags.program.real_time && flags.program.bin.is_some());
     let backend = saved.manifest.real_time.iter().filter(|name| *name != "local" && !is_chosen);
     let line =
         asked.line(&Vec::from_iter(backend.map(|name| format!("--backend {}", quoted(name)))));
@@ -139,17 +142,13 @@ fn check_harmless(
     Err(FindingError::Untrusted(printable(&line).into_owned()).of(&saved.dir))
 }
 
-pub(super) fn names_system(flags: &Selection) -> bool {
-    flags.program.bin.is_some() || !flags.system.is_empty()
-}
-
 /// The recorded flags for which the command line has no value.
 fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
     // The arguments of a node must not become a command.
     if recorded.bin.is_some() && !flags.system.is_empty() {
         recorded.arguments.clear();
     }
-    if names_system(flags) {
+    if flags.names_system() {
         recorded.system = None;
         recorded.bin = None;
     }
@@ -159,7 +158,7 @@ fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
     for (name, _) in &flags.upgrade {
         recorded.upgrade.remove(name);
     }
-    for (name, _) in &flags.set {
+    for (name, _) in &flags.parameters() {
         recorded.set.remove(name);
     }
 

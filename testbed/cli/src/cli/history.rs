@@ -1,4 +1,4 @@
-//! The commands for recorded histories of any system: `check`, `report`, `convert` and `explain`.
+//! `check`: the verdicts on recorded histories of any system, their reports, and other formats.
 //!
 //! Verdicts go to stdout; progress and errors in the input go to stderr. The exit code reports the
 //! worst result: 0 all hold, 1 one is violated, 2 the command or the input is invalid, 3 none is
@@ -9,6 +9,7 @@ mod output;
 mod watchdog;
 
 use std::{
+    ffi::OsStr,
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -25,31 +26,72 @@ use testbed::judge::Outcome;
 use testbed::output::report::{Case, Report};
 
 pub(super) use self::flags::Command;
-use self::flags::{Format, Input, flag};
+use self::flags::{Format, Input, name_of, set_flags};
 use self::watchdog::watch;
-use super::report::Junit;
-use super::{EXIT_USAGE, print};
+use super::report::{Junit, ReportFlags};
+use super::soak::{self, MergeFlags};
+use super::{EXIT_USAGE, Host, print};
 
-pub(super) fn run(command: Command) -> ExitCode {
+pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::error::Error> {
     let done = match command {
-        Command::Check { histories, input, json, junit } => {
-            check_each(&histories, &input, json, &junit)
+        Command::Check { histories, out, report, .. }
+            if histories.iter().any(|path| is_soak(path)) =>
+        {
+            return soak::merge(host, &MergeFlags { dirs: histories, out, report });
+        }
+        Command::Check { histories, out, report, input } => {
+            check(&histories, out.as_deref(), &input.with_parameters(), &report)
         }
         Command::Report { history, input, output, format } => {
-            write_report(&history, &input, output, format)
+            write_report(&history, &input.with_parameters(), output, format).map(|path| {
+                print(&format!("{}\n", printable(&path.display().to_string())));
+                0
+            })
         }
-        Command::Convert { history, output, to } => convert(&history, output.as_deref(), to),
-        Command::Explain { name } => explain(name.as_deref()),
+        Command::Convert { history, output, to } => {
+            convert(&history, output.as_deref(), to).map(|()| 0)
+        }
     };
-    ExitCode::from(done.unwrap_or_else(|error| failed(&error)))
+    Ok(ExitCode::from(done.unwrap_or_else(|error| failed(&error))))
 }
 
-fn explain(name: Option<&str>) -> anyhow::Result<u8> {
-    match name {
-        Some(name) => print(&output::explanation(name)?),
-        None => print(&output::summaries()),
+/// Whether an argument stands for a soak. No history is a directory.
+fn is_soak(path: &Path) -> bool {
+    path.is_dir() && !path.join("history.jsonl").exists()
+}
+
+/// Writes the file of `--out`, checks the histories, and returns the exit code.
+fn check(
+    histories: &[PathBuf],
+    out: Option<&Path>,
+    input: &Input,
+    report: &ReportFlags,
+) -> anyhow::Result<u8> {
+    report.junit.begin()?;
+    let Some(out) = out else { return check_each(histories, input, report) };
+
+    let history = match histories {
+        [history] if history.is_file() || !history.exists() && history != Path::new("-") => history,
+        _ => anyhow::bail!("--out needs exactly one history, in a regular file; name that alone"),
+    };
+    let write = |format| write_report(history, input, Some(out.to_owned()), format).map(drop);
+    let written = match out.extension().and_then(OsStr::to_str) {
+        Some("html") => write(Format::Html),
+        Some("svg") => write(Format::Svg),
+        Some("json") => write(Format::ChromeTrace),
+        Some("jsonl" | "edn") => convert(history, Some(out), None),
+        _ => anyhow::bail!("--out needs a name that ends in .html, .svg, .json, .jsonl or .edn"),
+    };
+
+    // A file that cannot be written must not hide a violation.
+    let code = check_each(histories, input, report)?;
+    match written {
+        Ok(()) => eprintln!("Wrote {}", printable(&out.display().to_string())),
+        Err(error) if code == Outcome::Fail.exit_code() => eprintln!("warning: {error:#}"),
+        Err(error) if code != EXIT_USAGE => return Err(error),
+        Err(_) => {} // The check has said why the history cannot be read.
     }
-    Ok(0)
+    Ok(code)
 }
 
 /// Prints an error, and returns its exit code.
@@ -133,9 +175,8 @@ fn with_unknown_rest(mut verdicts: Vec<NamedVerdict>, reason: String) -> Vec<Nam
     verdicts
 }
 
-fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> anyhow::Result<u8> {
-    junit.begin()?;
-    let mut results = Results { is_json: json, junit, cases: Vec::new() };
+fn check_each(paths: &[PathBuf], input: &Input, report: &ReportFlags) -> anyhow::Result<u8> {
+    let mut results = Results { is_json: report.json, junit: &report.junit, cases: Vec::new() };
 
     for (number, path) in paths.iter().enumerate() {
         let name = path.display().to_string();
@@ -183,12 +224,13 @@ fn check_each(paths: &[PathBuf], input: &Input, json: bool, junit: &Junit) -> an
     results.finish()
 }
 
+/// Writes the report of a history, and returns its path.
 fn write_report(
     history: &Path,
     input: &Input,
     output: Option<PathBuf>,
     format: Format,
-) -> anyhow::Result<u8> {
+) -> anyhow::Result<PathBuf> {
     let options = input.options();
     let make = || -> anyhow::Result<_> {
         let run = Run::read(history, input.events.as_deref(), &input.reading(), &options)?;
@@ -202,7 +244,9 @@ fn write_report(
         let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
         eprint!("{}", output::unfinished_text(&history.display().to_string(), &verdicts));
         eprintln!("error: no report was written");
-        Outcome::Inconclusive.exit_code()
+
+        let has_failed = verdicts.iter().any(|named| named.checked.verdict.is_violated());
+        if has_failed { Outcome::Fail } else { Outcome::Inconclusive }.exit_code()
     };
 
     options.limits.progress.set(format!("reading {}", history.display()));
@@ -213,8 +257,7 @@ fn write_report(
     for error in run.errors() {
         eprintln!("warning: {error}; the report shows the valid lines");
     }
-    print(&format!("{}\n", printable(&output.display().to_string())));
-    Ok(0)
+    Ok(output)
 }
 
 /// The content of a report, and the default name of its file.
@@ -241,17 +284,17 @@ fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()>
         (Ok(target), Ok(source)) => target == source,
         _ => false,
     };
-    anyhow::ensure!(!is_same, "{} is the history itself; use another --output", path.display());
+    anyhow::ensure!(!is_same, "{} is the history itself; name another file", path.display());
 
     fs::write(path, content)
-        .with_context(|| format!("cannot write {}; use --output", path.display()))
+        .with_context(|| format!("cannot write {}; name another file", path.display()))
 }
 
 fn convert(
     history: &Path,
     output: Option<&Path>,
     to: Option<format::Output>,
-) -> anyhow::Result<u8> {
+) -> anyhow::Result<()> {
     let mut content = Vec::new();
     open(history)?
         .read_to_end(&mut content)
@@ -265,12 +308,11 @@ fn convert(
         None => print(&String::from_utf8_lossy(&converted)),
     }
 
-    let flags = [
-        flag("nil-read", reading.nil_read),
-        flag("failed-cas", reading.failed_cas),
-        (!reading.initial.is_null()).then(|| format!("--initial={}", reading.initial)),
-    ];
-    let flags: Vec<String> = flags.into_iter().flatten().collect();
+    let flags = set_flags([
+        ("nil_read", name_of(reading.nil_read)),
+        ("failed_cas", name_of(reading.failed_cas)),
+        ("initial", (!reading.initial.is_null()).then(|| reading.initial.to_string())),
+    ]);
     if !flags.is_empty() {
         eprintln!(
             "note: the two formats have different defaults; to get the same verdict, check with \
@@ -278,5 +320,5 @@ fn convert(
             flags.join(" ")
         );
     }
-    Ok(0)
+    Ok(())
 }

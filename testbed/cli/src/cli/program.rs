@@ -6,47 +6,51 @@ use testbed::error::Error;
 use testbed::paths::{OUTPUT_MARK, real_path};
 use testbed::spec::system::{DiskModel, NodeCommand, Scratch, System};
 
+/// The value of `--backend` that asks for real time, on the backend that fits the system.
+pub(super) const REAL_BACKEND: &str = "real";
+
 /// Flags for nodes that communicate over stdin and stdout.
 #[derive(Clone, Debug, Default, Args)]
-#[command(next_help_heading = "Nodes over stdin and stdout")]
 pub(super) struct ProgramFlags {
-    /// Run this program as each node
+    /// Test this program, a node that communicates over stdin and stdout
     #[arg(long, value_name = "PROGRAM")]
     pub(super) bin: Option<String>,
-    /// Set an environment variable for these nodes, or for the command after --; may be repeated
+    /// Set an environment variable for the nodes of --bin, or for the command after --; may be
+    /// repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(super) env: Vec<(String, String)>,
     /// Declare files outside the data directory that hold no data, such as '*.pid'; may be repeated
     #[arg(long, value_name = "PATTERN")]
     pub(super) scratch: Vec<Scratch>,
-    /// Run in real time; a seed then no longer reproduces the run
-    #[arg(long, help_heading = None)]
+    /// `--backend real` sets this flag of version 0.4
+    #[arg(long, hide = true, default_value_if("backend", REAL_BACKEND, "true"))]
     pub(super) real_time: bool,
     /// Has no effect; scripts for version 0.4 pass it
     #[arg(long = "virtual-time", conflicts_with = "real_time", hide = true)]
     _virtual_time: bool,
-    /// Let a power loss undo what this model allows [default: that of the scenario or of the system
+    /// Let a power loss undo what this model allows [default: as in the scenario or the system
     /// file, or else journaled]
-    #[arg(long, value_name = "MODEL", conflicts_with = "real_time", help_heading = None)]
+    #[arg(long, value_name = "MODEL", conflicts_with = "real_time")]
     pub(super) disk_model: Option<DiskModel>,
-    /// Begin each run at this date, such as 2027-03-14 or `today` [default: that of a saved run;
+    /// Begin each run at this date, such as 2027-03-14 or `today` [default: a saved run's date;
     /// today for your own systems and commands, and 2026-01-01T00:00:00Z for others]
-    #[arg(long, value_parser = date, conflicts_with = "real_time", help_heading = None)]
+    #[arg(long, value_parser = date, conflicts_with = "real_time")]
     pub(super) date: Option<Date>,
     /// Copy this file, or this directory/, out of the machines after each run; may be repeated
-    #[arg(long = "output", value_name = "PATH", value_parser = output, help_heading = None)]
+    #[arg(long = "output", value_name = "PATH", value_parser = output)]
     pub(super) outputs: Vec<String>,
     /// Let a finding that was not written here choose its commands and variables
-    #[arg(long, help_heading = None)]
-    pub(super) trust: bool,
-    /// Print what the nodes write to stderr
     #[arg(long)]
+    pub(super) trust: bool,
+    // Only `test` lists these flags of Maelstrom.
+    /// Print what the nodes write to stderr
+    #[arg(long, hide = true)]
     pub(super) log_stderr: bool,
     /// Print each message when it is sent
-    #[arg(long)]
+    #[arg(long, hide = true)]
     pub(super) log_net_send: bool,
     /// Print each message when it arrives
-    #[arg(long)]
+    #[arg(long, hide = true)]
     pub(super) log_net_recv: bool,
 }
 

@@ -36,8 +36,9 @@ use super::{Host, names, print, program, runs_dir};
 /// Flags of `replay`.
 #[derive(Debug, Args)]
 pub(super) struct ReplayFlags {
-    /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
-    /// [default with a command after --: random]
+    /// A finding, a saved run, or a scenario
+    ///
+    /// With a command after --, the default is the scenario `random`.
     #[arg(value_name = "NAME|FILE|DIR")]
     #[cfg_attr(
         not(madsim),
@@ -48,7 +49,7 @@ pub(super) struct ReplayFlags {
     /// Run this seed [default: the one in the file]
     #[arg(long)]
     seed: Option<u64>,
-    /// Print only the events around `verdict`, a key, a time such as 12.5s, or an event index
+    /// Print only the events around `verdict`, a key, a time or an event index
     #[arg(long, value_name = "EVIDENCE")]
     around: Option<Focus>,
     /// Save the run with an HTML report, and print the path of the report
@@ -58,7 +59,10 @@ pub(super) struct ReplayFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Save the run with the files of the nodes
-    #[arg(long)]
+    #[arg(long = "keep", id = "keep", value_name = "WHAT", value_parser = ["data"])]
+    _keep: Option<String>,
+    /// `--keep data` sets this flag of version 0.4
+    #[arg(long, hide = true, default_value_if("keep", "data", "true"))]
     keep_data: bool,
     #[command(flatten)]
     output: ReportFlags,
@@ -259,7 +263,7 @@ impl ReplayResult<'_> {
         let is_asked_for = flags.report || result.data.is_some();
         if !is_asked_for && result.stacks.is_none() {
             if result.printed.iter().any(|line| line.source.is_some()) {
-                print("Add --report for a page with the logs of the servers.\n");
+                print("To see the logs of the servers, add --report.\n");
             }
             return Ok(());
         }
@@ -283,7 +287,7 @@ impl ReplayResult<'_> {
         }
         if flags.report {
             run_dir::ask_for_leaders(backend, &dir, scenario, report.seed)?;
-            print_path("Page", &run_dir::write_page(&out, scenario, report.seed)?);
+            print_path("Report", &run_dir::write_page(&out, scenario, report.seed)?);
         }
         Ok(())
     }

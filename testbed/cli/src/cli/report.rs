@@ -19,13 +19,13 @@ use super::{IS_JSON, STDOUT_FAILED, exit_code, write_stdout};
 const FILE: &str = "report.json";
 
 /// The flags of every command that judges runs.
-#[derive(Clone, Debug, Args)]
-pub(super) struct ReportFlags {
-    /// Print only the report, as JSON
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct ReportFlags {
+    /// Print only the result, as JSON
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     #[command(flatten)]
-    junit: Junit,
+    pub(super) junit: Junit,
 }
 
 impl ReportFlags {
@@ -115,7 +115,7 @@ fn is_report(path: &Path) -> bool {
 }
 
 /// The flag `--junit`, and the file that it names.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Junit {
     /// Also write the results to this file as JUnit XML
     #[arg(long, value_name = "FILE")]

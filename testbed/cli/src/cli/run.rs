@@ -1,7 +1,7 @@
 //! `run`: scenarios on systems, with a summary and the page that compares them.
 
 pub(super) mod agenda;
-mod findings;
+pub(super) mod findings;
 pub(super) mod library;
 
 use std::path::{Path, PathBuf};
@@ -9,10 +9,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use checker::text::counted;
-use clap::Args;
+use clap::{Args, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::{RunnerConfig, run_until_error};
 use search::pool;
+use serde_json::json;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::{Matrix, Row};
@@ -20,6 +21,7 @@ use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
+use testbed::run::repeat::hash;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, suite};
@@ -27,22 +29,22 @@ use testbed::spec::scenario::{Cost, suite};
 use self::agenda::Agenda;
 use super::backend::backends;
 use super::report::{ReportFlags, unless_failed};
-use super::seeds::Seeds;
-use super::selection::{MemoryLimit, OutputFlags, Selection};
+use super::seeds::SeedFlags;
+use super::selection::{MemoryLimit, OutputFlags, Selection, fault_name};
 use super::{Host, print, runs_dir};
 
 /// Flags of `run`.
 #[derive(Debug, Args)]
 pub(super) struct Flags {
-    /// Run this suite if no scenario is named [default: common; kv in the simulator]
-    #[arg(long)]
+    /// In version 0.4, a suite could not take the place of a scenario
+    #[arg(long, hide = true)]
     suite: Option<Suite>,
-    /// Print every guarantee as a matrix; the simulator then runs 100 seeds of each scenario
-    #[arg(long)]
+    /// Print every check as a matrix, of 100 seeds of each scenario
+    #[arg(long, hide = true)]
     matrix: bool,
-    /// Keep the files of the nodes in the directory of each run
-    #[arg(long)]
-    keep_data: bool,
+    /// Run the scenario `random` with only these faults, such as partition,pause
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
+    faults: Option<Vec<String>>,
     #[command(flatten)]
     run: RunFlags,
     #[command(flatten)]
@@ -50,24 +52,23 @@ pub(super) struct Flags {
 }
 
 /// The flags that `run` and `test` share.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct RunFlags {
-    /// Run the seeds A..B, both ends included
-    /// [default: 1 for servers and in real time; with --bin 1..10, or 1..3 for a suite; for a
-    /// command in `random` 1..3, or 1..10 alone]
-    #[arg(long, value_name = "A..B")]
-    pub(super) seeds: Option<Seeds>,
-    /// Run a single seed
-    #[arg(long, value_name = "N", conflicts_with = "seeds")]
-    pub(super) seed: Option<u64>,
-    /// Run up to N seeds in parallel [default: 1 in real time, otherwise one per core]
+    #[command(flatten)]
+    pub(super) seeds: SeedFlags,
+    /// Run up to N seeds in parallel [default: one per core; 1 in real time]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportFlags,
-    /// Also save the reproducible runs in which nothing failed
-    #[arg(long)]
+    /// Also save the runs that pass (all), and the files of their nodes (data)
+    #[arg(long = "keep", id = "keep", value_name = "WHAT", value_parser = ["all", "data"])]
+    _keep: Option<String>,
+    // `--keep` sets these two flags of version 0.4.
+    #[arg(long, hide = true, default_value_if("keep", "all", "true"))]
     keep_all: bool,
+    #[arg(long, hide = true, default_value_if("keep", "data", "true"))]
+    keep_data: bool,
     /// Save the runs and their reports in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
     pub(super) out: Option<PathBuf>,
@@ -84,37 +85,78 @@ impl RunFlags {
 
 impl Flags {
     pub(super) fn of_test(run: RunFlags, selection: Selection) -> Self {
-        Self { suite: None, matrix: false, keep_data: false, run, selection }
+        Self { suite: None, matrix: false, faults: None, run, selection }
+    }
+
+    /// The flags with which a soak tests the findings in its directory.
+    pub(super) fn of_soak(
+        selection: Selection,
+        out: Option<PathBuf>,
+        jobs: Option<u16>,
+        limit: MemoryLimit,
+    ) -> Self {
+        Self::of_test(RunFlags { jobs, out, limit, ..RunFlags::default() }, selection)
     }
 }
 
 /// Runs the command `run`.
-pub(super) fn command(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    flags.run.report.around(&flags.run.out_dir(), || findings_or_scenarios(host, named, flags))
+pub(super) fn command(host: Host, named: Vec<String>, flags: Flags) -> Result<ExitCode, Error> {
+    let report = flags.run.report.clone();
+    report.around(&flags.run.out_dir(), || findings_or_scenarios(host, named, flags))
 }
 
-fn findings_or_scenarios(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    if findings::are_named(named) {
-        return findings::run(host, named, flags);
+fn findings_or_scenarios(
+    host: Host,
+    mut named: Vec<String>,
+    mut flags: Flags,
+) -> Result<ExitCode, Error> {
+    if let [name] = &named[..]
+        && let Ok(suite) = Suite::from_str(name, false)
+    {
+        flags.suite = Some(suite);
+        named.clear();
     }
+
+    if let Some(kinds) = &flags.faults {
+        if flags.suite.is_some() || named.iter().any(|name| name != "random") {
+            let why = "--faults is for the scenario `random`; remove it, or the other scenarios";
+            return Err(Error::Usage(why.to_owned()));
+        }
+        named = vec![write_random(kinds, &flags.run.out_dir())?];
+    } else if findings::are_named(&named) {
+        return findings::run(host, &named, &flags);
+    }
+    flags.selection = flags.selection.or_found_here(host)?;
 
     // A finding needs no --system, so a wrong path would be answered by asking for that flag.
     if host.is_none()
-        && !super::finding::names_system(&flags.selection)
+        && !flags.selection.names_system()
         && let Some(path) =
             named.iter().find(|name| suite::find(name).is_none() && !Path::new(name).exists())
     {
         return Err(Error::Usage(format!(
-            "{path} is neither a finding nor a scenario; check the path, or see `splitbrain list`"
+            "{path} is neither a finding nor a scenario; check the path, or see `splitbrain \
+             explain scenarios`"
         )));
     }
-    run(host, named, flags)
+    run(host, &named, &flags)
+}
+
+/// Writes the scenario `random` with only these faults, and returns its path. The commands that
+/// replay its runs then need no flag for them.
+fn write_random(kinds: &[String], out: &Path) -> Result<String, Error> {
+    let shipped = suite::find("random").expect("it is built in").text;
+    let with_kinds = format!("[random]\nkinds = {}\n", json!(kinds));
+
+    let path = out.join(format!("random-{}.toml", &hash(kinds)[..6]));
+    run_dir::write_file(&path, &shipped.replacen("[random]\n", &with_kinds, 1))?;
+    Ok(path.display().to_string())
 }
 
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
     let selection = &flags.selection;
-    let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.keep_data };
+    let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.run.keep_data };
     let systems = selection.systems(host, &output)?;
     let backend = backends(host).choose(selection, &systems)?;
     execute(host, Agenda::new(host, named, flags, &systems, &*backend)?)
@@ -192,7 +234,7 @@ fn runner_config(
 
     RunnerConfig {
         jobs: pool::jobs(backend, flags.run.jobs),
-        keep_all: flags.run.keep_all || flags.keep_data || has_single_run,
+        keep_all: flags.run.keep_all || flags.run.keep_data || has_single_run,
         again: Reproduction::on(backend, &out),
         out: Some(out),
     }
@@ -203,7 +245,7 @@ fn print_pages(report: &Report, index: &Path, first: Option<&Path>) {
     if let Some(page) = first
         && matches!(&report.batches[..], [only] if only.seeds == 1)
     {
-        print(&format!("    page: {}\n", page.display()));
+        print(&format!("    report: {}\n", page.display()));
         return;
     }
 

@@ -1,9 +1,12 @@
 //! The flags that select what is tested: systems, variants, parameters and the workload.
 
+pub(super) mod here;
+
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::{Arg, Args};
+use clap::{Arg, Args, ValueEnum as _};
 use search::fit::MEMORY_LIMIT;
 use testbed::date::{Date, TODAY_VARIABLE};
 use testbed::error::Error;
@@ -12,14 +15,14 @@ use testbed::problem::listed;
 use testbed::run::redaction::environment;
 use testbed::secrets;
 use testbed::spec::scenario::{
-    Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
+    PeriodicFault, Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
 };
 use testbed::spec::system::{SHIPPED, System};
 use testbed::units::ByteSize;
 use testbed::workload::{CommandLine, WorkloadKind};
 
 use super::command::CommandFlags;
-use super::program::ProgramFlags;
+use super::program::{ProgramFlags, REAL_BACKEND};
 use super::{Host, names, runs_dir};
 
 /// The depth of `NAME/SYSTEM/SEED`. Below it, a saved run may have any file of a node.
@@ -28,26 +31,36 @@ const LEVELS_ABOVE_A_RUN: usize = 3;
 /// The systems, where they run, and changes to them and their scenarios.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selection {
-    /// Test this built-in system, system file or Compose file; NAME:VARIANT selects a variant, and
-    /// `run` takes several
+    /// Test this built-in system, system file or Compose file
+    ///
+    /// NAME:VARIANT selects a variant, and `run` takes a list. The default is system.toml,
+    /// node.toml or the Compose file in the working directory.
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     pub(super) system: Vec<String>,
-    /// Run servers on this backend: virtual (a seed repeats the run), or in real time local
-    /// (network namespaces), plain (no network faults) or docker [default: virtual]
+    /// Run in virtual time, where a seed repeats the run, or in real time [default: virtual]
+    ///
+    /// `real` selects the usual backend in real time. For servers, these are `local` (network
+    /// namespaces), `plain` (no network faults) and `docker`.
     #[arg(long, value_name = "BACKEND")]
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
     /// any for which its file has expectations]
-    #[arg(long, visible_alias = "fencing", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, alias = "fencing", value_name = "NAME", value_delimiter = ',')]
     pub(super) variant: Vec<String>,
-    /// Set a parameter of the system, or `nodes`; may be repeated
+    /// Set a parameter of the system; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub(super) set: Vec<(String, String)>,
+    /// Start N nodes
+    #[arg(long, value_name = "N")]
+    nodes: Option<u16>,
+    /// The faults that `node.toml` names.
+    #[arg(skip)]
+    pub(super) default_faults: Option<Vec<String>>,
     /// Test an upgrade, after which a parameter has this value; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub(super) upgrade: Vec<(String, String)>,
-    /// Run this workload, or that of a file *.toml, instead of the scenario's
-    #[arg(short, long, value_name = "KIND")]
+    /// Run this built-in workload or workload file
+    #[arg(short, long, value_name = "NAME|FILE")]
     pub(super) workload: Option<WorkloadKind>,
     /// Multiply the clients' request rate by this factor, 0.1 to 100 [default: 1; 8 for servers in
     /// real time, unless the scenario is that of a saved run]
@@ -76,6 +89,12 @@ pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Reads the name of a fault. The spellings of Maelstrom and of version 0.4 work, too.
+#[expect(clippy::unnecessary_wraps, reason = "clap needs a Result")]
+pub(super) fn fault_name(text: &str) -> Result<String, Infallible> {
+    Ok(PeriodicFault::from_str(text, false).map_or_else(|_| text.to_owned(), PeriodicFault::name))
+}
+
 fn rate_factor(text: &str) -> Result<f64, &'static str> {
     match text.parse() {
         Ok(factor) if (0.1..=100.0).contains(&factor) => Ok(factor),
@@ -89,6 +108,12 @@ pub(super) struct MemoryLimit {
     /// Refuse a scenario if one run would need more memory than this
     #[arg(long = "memory-limit", value_name = "SIZE", default_value_t = MEMORY_LIMIT)]
     pub(super) bytes: ByteSize,
+}
+
+impl Default for MemoryLimit {
+    fn default() -> Self {
+        Self { bytes: MEMORY_LIMIT }
+    }
 }
 
 /// Where a command saves its runs, and what it keeps of them.
@@ -180,12 +205,30 @@ impl Selection {
             backend: None,
             variant: Vec::new(),
             set: Vec::new(),
+            nodes: None,
+            default_faults: None,
             upgrade: Vec::new(),
             workload,
             rate_factor: None,
             command: CommandFlags { arguments, ..CommandFlags::default() },
             program,
         }
+    }
+
+    /// Whether a flag names what to test.
+    pub(super) fn names_system(&self) -> bool {
+        self.program.bin.is_some() || !self.system.is_empty()
+    }
+
+    /// The values of `--set`, and that of `--nodes` as one of them.
+    pub(super) fn parameters(&self) -> Vec<(String, String)> {
+        let nodes = self.nodes.map(|count| ("nodes".to_owned(), count.to_string()));
+        self.set.iter().cloned().chain(nodes).collect()
+    }
+
+    /// The name in `--backend`, unless it leaves the choice to us.
+    pub(super) fn named_backend(&self) -> Option<&str> {
+        self.backend.as_deref().filter(|name| *name != REAL_BACKEND)
     }
 
     /// Reads the systems that `--system` names, each as `NAME|FILE` with an optional `:VARIANT`. A
@@ -206,8 +249,9 @@ impl Selection {
         if systems.is_empty() {
             let shipped = listed(SHIPPED.map(|(name, _)| name));
             return Err(Error::Usage(format!(
-                "no system is named; add --system with a system file, or with one of {shipped}; \
-                 or name a node with --bin, or a command after --"
+                "no system is named, and this directory has no system.toml; write one with \
+                 `splitbrain init`, or name a node with --bin, a command after --, or with \
+                 --system a file or one of {shipped}"
             )));
         }
         self.check_variants(&systems)?;
@@ -345,7 +389,11 @@ impl Selection {
 
     /// Applies each `--set` to the systems that have its parameter.
     fn set_parameters(&self, systems: &mut [SystemArgument<'_>]) -> Result<(), Error> {
-        for (name, value) in &self.set {
+        if self.nodes.is_some() && self.set.iter().any(|(name, _)| name == "nodes") {
+            return Err(Error::Usage("--nodes and --set nodes say the same; remove one".into()));
+        }
+
+        for (name, value) in &self.parameters() {
             let has_parameter =
                 |system: &System| name == "nodes" || system.base().parameters.get(name).is_some();
             let is_known = systems.iter().any(|named| has_parameter(&named.system));

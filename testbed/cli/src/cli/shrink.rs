@@ -31,8 +31,9 @@ use super::{Host, print, runs_dir};
 /// Flags of `shrink`.
 #[derive(Debug, Args)]
 pub(super) struct ShrinkFlags {
-    /// Built-in scenario name, scenario file, or directory of a finding or of a saved run
-    /// [default with a command after --: random]
+    /// A finding, a saved run, or a scenario
+    ///
+    /// With a command after --, the default is the scenario `random`.
     #[arg(value_name = "NAME|FILE|DIR")]
     #[cfg_attr(
         not(madsim),
@@ -40,19 +41,18 @@ pub(super) struct ShrinkFlags {
         arg(default_value = "random", hide_default_value = true)
     )]
     scenario: String,
-    /// Shrink the run of this seed [default: the one in the file, or the first of 1..100 that
-    /// fails]
+    /// Shrink the run of this seed [default: the file's, or the first that fails]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Preserve the violation of this guarantee, such as `linearizable`
+    /// Preserve the violation of this check, such as `linearizable`
     ///
-    /// Default: a violated guarantee, preferably one that the scenario expects to be violated; of
-    /// servers, a broken promise or a lost write. If there is none, a panic or another failure of
-    /// the run. If there is none either, a guarantee that could not be checked.
-    #[arg(long, value_name = "GUARANTEE")]
-    guarantee: Option<String>,
-    /// Write the finding to this directory, or only the scenario to a file *.toml [default: the
-    /// finding that is shrunk, or `runs/shrunk/NAME-VARIANT-SEED-GUARANTEE`]
+    /// The default is the run's main failure: a violated check, or else a crash or another error,
+    /// or else a check without a verdict.
+    #[arg(long, alias = "guarantee", value_name = "NAME")]
+    check: Option<String>,
+    /// Write the finding to this directory, or only its scenario to a file *.toml
+    ///
+    /// The default is the finding that is shrunk, or `runs/shrunk/NAME-VARIANT-SEED-CHECK`.
     #[arg(long, value_name = "DIR|FILE")]
     out: Option<PathBuf>,
     /// Stop after N runs; more than the default also makes the search more thorough [default: 150
@@ -79,7 +79,7 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     let earlier = source.finding.as_ref();
 
     let check = |name: &str| scenario.workload.kind.check(name);
-    let guarantee = match &flags.guarantee {
+    let guarantee = match &flags.check {
         Some(name) => Some(check(name).map_err(|error| Error::Usage(error.to_string()))?),
         None => earlier.and_then(|saved| check(saved.manifest.finding.check()).ok()),
     };

@@ -1,5 +1,6 @@
-//! `soak` searches for failures, and `merge` joins the findings of several such searches.
+//! `soak` searches for failures. [`merge`] joins the findings of several such searches.
 
+mod saved;
 mod scenarios;
 mod terminal;
 
@@ -27,56 +28,59 @@ use testbed::workload::WorkloadKind;
 use self::terminal::Terminal;
 use super::backend::{Inspection, backends};
 use super::report::ReportFlags;
-use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection};
+use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection, fault_name};
 use super::{Host, names, parse_flags, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
 #[derive(Debug, Args)]
 pub(super) struct SoakFlags {
-    /// Built-in scenario names or scenario files [default: `random`, and the crash points;
-    /// in the simulator, the whole suite]
+    /// Scenarios to run with new seeds [default: random faults, and the crash points]
+    ///
+    /// A scenario is a built-in name or a file. In the simulator, the default is the whole suite.
     #[arg(value_name = "NAME|FILE")]
     scenarios: Vec<String>,
-    /// Stop after this time, such as 1h [default: run until Ctrl-C]
+    /// Search for this long, such as 1h [default: 2m, or until the first failure]
     ///
-    /// Runs in progress are cut short, and a soak in which none has ended is inconclusive.
-    /// A failure that is being shrunk gets a quarter of that time more, and at least a minute.
-    /// Ctrl-C keeps all findings. A second Ctrl-C does not wait for the runs in progress.
-    #[arg(long = "for", value_name = "LENGTH")]
+    /// Runs in progress are cut short. Shrinking may overrun the limit by 25% or one minute,
+    /// whichever is longer. By default, a soak that has tested too little after two minutes goes on
+    /// for up to ten.
+    #[arg(long = "for", value_name = "TIME")]
     length: Option<HumanDuration>,
-    /// Stop after N runs [default: no limit]
+    /// Stop after N runs
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: Option<u64>,
-    /// Stop after the first failure, once it is shrunk
+    /// Search until the first failure, and shrink it
     #[arg(long)]
     fail_fast: bool,
     /// Shrink each failure with up to N runs; 0 keeps it as it is [default: 150 to 2000]
     #[arg(long, value_name = "N")]
     shrink: Option<u64>,
-    /// Draw only these faults, such as partition,pause [default: all that the system tolerates]
-    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    /// Inject only these faults, such as partition,pause
+    ///
+    /// The default is all that the system tolerates.
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
     faults: Option<Vec<String>>,
     /// Only try the crash points of the system, or of one scenario, and then stop
     #[arg(long)]
     crash_points: bool,
-    /// Go on where the last soak with the same arguments has stopped
+    /// Continue the last soak with the same arguments
     #[arg(long)]
     resume: bool,
     /// Run slice K of N of the seeds, such as 3/16
     ///
-    /// The slices 0/16 to 15/16 with the same --start are disjoint.
+    /// The slices 0/16 to 15/16 with the same --seed are disjoint.
     #[arg(long, value_name = "K/N", default_value = "0/1")]
     slice: Slice,
-    /// Start with this seed [default: a random one]
-    #[arg(long, value_name = "N")]
+    /// Begin with this seed [default: a random one]
+    #[arg(long = "seed", alias = "start", value_name = "N")]
     start: Option<u64>,
-    /// Save runs with an `unexpected` verdict, or all runs in which a guarantee is `violated`
+    /// Save runs with an `unexpected` verdict, or all runs in which a check is `violated`
     #[arg(long, value_name = "unexpected|violated", default_value = "unexpected")]
     keep: Keep,
     /// Run up to N seeds in parallel [default: one per core; 1 in real time]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
-    /// Save the failures and the page in this directory [default: `runs/soak`]
+    /// Save the findings and the report in this directory [default: `runs/soak`]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Record this commit in findings [default: a hash of the file of --bin or --system]
@@ -102,30 +106,35 @@ impl SoakFlags {
         Ok(selected)
     }
 
+    /// Whether no flag says when to stop.
+    fn ends_by_itself(&self) -> bool {
+        self.length.is_none() && self.runs.is_none() && !self.fail_fast && !self.crash_points
+    }
+
+    fn ends_at_failure(&self) -> bool {
+        self.fail_fast || self.ends_by_itself()
+    }
+
     /// The tally with which the soak begins.
     fn tally(&self, config: &Config) -> Result<Tally, Error> {
         // Far from the small seeds that are usually tried, and short enough to type.
         let start = self.start.unwrap_or_else(|| seeds::fresh() >> 24);
         let tally = if self.resume { soak::resume(config)? } else { Tally::starting_at(start) };
         if self.start.is_some_and(|start| start != tally.start) {
-            let why = format!("the earlier soak began at seed {}; remove --start", tally.start);
+            let why = format!("the earlier soak began at seed {}; remove --seed", tally.start);
             return Err(Error::Usage(why));
         }
         Ok(tally)
     }
 }
 
-/// Flags of `merge`.
-#[derive(Debug, Args)]
+/// The flags of `check`, if its arguments are soaks.
 pub(super) struct MergeFlags {
-    /// Directories written by `soak`
-    #[arg(value_name = "DIR", required = true)]
-    dirs: Vec<PathBuf>,
-    /// Also write the merged findings to this new directory, which can be merged again
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-    #[command(flatten)]
-    report: ReportFlags,
+    /// Directories written by `soak`.
+    pub(super) dirs: Vec<PathBuf>,
+    /// A new directory for all their findings, which can be merged again.
+    pub(super) out: Option<PathBuf>,
+    pub(super) report: ReportFlags,
 }
 
 /// Index of a slice, and number of slices.
@@ -152,8 +161,14 @@ impl FromStr for Slice {
 }
 
 /// Runs a soak and prints its findings.
-pub(super) fn run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
-    flags.report.around(&flags.out_dir(), || select_and_run(host, flags))
+pub(super) fn run(host: Host, mut flags: SoakFlags) -> Result<ExitCode, Error> {
+    flags.report.clone().around(&flags.out_dir(), || {
+        flags.selection = flags.selection.or_found_here(host)?;
+        if flags.faults.is_none() && flags.scenarios.is_empty() {
+            flags.faults.clone_from(&flags.selection.default_faults);
+        }
+        select_and_run(host, &flags)
+    })
 }
 
 /// Runs a soak for a caller in Rust: in virtual time, and without any output on stdout.
@@ -214,14 +229,23 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
 
     let config = config(host, flags, &selected, backend)?;
     soak::open(&config.out)?; // Before any output: a directory of another version is a usage error.
+    let _lock = soak::lock(&config)?;
     let tally = flags.tally(&config)?;
+
+    let still_failing = saved::still_failing(host, flags, &config, backend)?;
+    if !still_failing.is_empty() && flags.ends_at_failure() {
+        let report = saved::only(still_failing);
+        print(report.conclusion().trim_start());
+        return flags.report.finish(&report, Some(&config.out));
+    }
 
     let terminal = Terminal::new(flags, &config.out)?;
     let Slice { index, count } = flags.slice;
+    let slice = if count > 1 { format!(", slice {index}/{count}") } else { String::new() };
     let resumed =
         if flags.resume { format!(", after {}", tally.counted_runs()) } else { String::new() };
     terminal.print(&format!(
-        "soak: seeds from {}, slice {index}/{count}, into {}{resumed}\n",
+        "soak: seeds from {}{slice}, into {}{resumed}\n",
         tally.start,
         config.out.display()
     ));
@@ -229,7 +253,7 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     let tally = terminal.watch(|| soak::soak(backend, &config, tally, &terminal))?;
     drop(terminal);
 
-    let report = soak::report(&tally, &config.out);
+    let report = saved::added_to(soak::report(&tally, &config.out), still_failing);
     print(&report.to_string());
     print(&line_about_page(&tally.name, &report, &config.out));
     flags.report.finish(&report, Some(&config.out))
@@ -240,7 +264,7 @@ fn line_about_page(name: &str, report: &Report, out: &Path) -> String {
     match soak::write_page(name, report, out, &runs_dir()) {
         Ok(page) => format!("Report: {}\n", quoted(&page.to_string_lossy())),
         Err(error) => {
-            eprintln!("warning: there is no page: {error}");
+            eprintln!("warning: there is no report: {error}");
             String::new()
         }
     }

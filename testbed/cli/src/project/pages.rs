@@ -22,16 +22,14 @@ macro_rules! book_pages {
 
 /// The reference pages that a project has.
 const REFERENCE: &[(&str, &str)] = book_pages![
-    "glossary.md",
-    "hermetic.md",
-    "nodes.md",
-    "report.md",
-    "scenarios.md",
-    "soak.md",
-    "stacks.md",
-    "virtual-disks.md",
-    "virtual-time.md",
-    "workloads.md",
+    "course/hermetic.md",
+    "testbed/debugging.md",
+    "testbed/faults.md",
+    "testbed/glossary.md",
+    "testbed/how-it-works.md",
+    "testbed/scenarios.md",
+    "testbed/soak.md",
+    "testbed/workloads.md",
 ];
 
 /// The directories of the book and of the chapters in the repository.
@@ -86,7 +84,7 @@ fn place(source: &Path) -> Option<PathBuf> {
 
     let name = source.strip_prefix(BOOK_DIR).ok()?;
     let is_included = REFERENCE.iter().any(|(page, _)| name == Path::new(page));
-    is_included.then(|| stages.join(REFERENCE_DIR).join(name))
+    is_included.then(|| stages.join(REFERENCE_DIR).join(name.file_name().unwrap_or_default()))
 }
 
 /// Adapts the links and images of a page to a project. `source` is its path in the repository.
@@ -219,10 +217,13 @@ mod tests {
     #[test]
     fn links_get_their_new_path_or_become_text() {
         let chapter = |text| relinked(text, "course/project/2/README.md".as_ref());
-        assert_eq!(chapter("[a](../../../docs/soak.md#b)."), "[a](../reference/soak.md#b).");
         assert_eq!(
-            chapter("See [the tour](../../../docs/tour.md#b)."),
-            "See the tour (`docs/tour.md` in Splitbrain's repository)."
+            chapter("[a](../../../docs/testbed/soak.md#b)."),
+            "[a](../reference/soak.md#b)."
+        );
+        assert_eq!(
+            chapter("See [the tour](../../../docs/course/tour.md#b)."),
+            "See the tour (`docs/course/tour.md` in Splitbrain's repository)."
         );
 
         let unchanged = "![a](log.svg) [b](../1/README.md) [c](#d) [e](https://f.org) `g[h](../i)`";

@@ -77,8 +77,7 @@ pub(crate) fn next_step(stage: &Stage, scored: &[PartScore], first_seed: u64) ->
         scored.iter().find(|part| part.failure.is_some()).and_then(milestone_of)
     {
         // Other seeds may not show the failure again.
-        let seed =
-            if first_seed == 1 { String::new() } else { format!(" --first-seed {first_seed}") };
+        let seed = if first_seed == 1 { String::new() } else { format!(" --seed {first_seed}") };
         return task(stage, unfinished, &seed);
     }
 
@@ -100,7 +99,7 @@ pub(crate) fn next_step(stage: &Stage, scored: &[PartScore], first_seed: u64) ->
     };
     format!(
         "Stage {number} has all points.\n\
-         Next: try other seeds, as a grader will: splitbrain project score {number} --first-seed \
+         Next: try other seeds, as a grader will: splitbrain project score {number} --seed \
          {}\n{then}\n",
         first_seed.wrapping_add(1000)
     )
@@ -176,9 +175,9 @@ mod tests {
         };
 
         assert_next(&[true, false, false], 1, "Elect a leader.\n    read:  stages/4/README.md");
-        assert_next(&[true, true, false], 7, "score 4 --milestone log --first-seed 7\n");
+        assert_next(&[true, true, false], 7, "score 4 --milestone log --seed 7\n");
         assert_next(&[true, true], 1, "score 4 --milestone log\n");
         assert_next(&[true], 1, "the whole stage");
-        assert_next(&[true, true, true], 1, "--first-seed 1001\nThen start stage 5");
+        assert_next(&[true, true, true], 1, "--seed 1001\nThen start stage 5");
     }
 }

@@ -77,7 +77,7 @@ fn missing_virtual_time_is_an_error() {
     let prefix = "INPUT_COMMAND='run no-faults -- true --real-time' python3 deny.py errno";
     step(&site, prefix, "run").assert(2, &["ptrace"]);
     let summary = fs::read_to_string(site.path("summary")).unwrap();
-    assert!(summary.contains("seccomp") && summary.contains("pass --real-time"), "{summary}");
+    assert!(summary.contains("seccomp") && summary.contains("pass --backend real"), "{summary}");
 }
 
 #[test]

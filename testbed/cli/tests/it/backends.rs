@@ -78,11 +78,10 @@ fn common_suite_is_valid_for_every_shipped_system() {
 /// The table in the documentation matches the capabilities that each backend reports.
 #[test]
 fn the_documentation_says_which_backend_can_do_what() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/scenarios.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/testbed/faults.md");
     let page = std::fs::read_to_string(page).unwrap();
 
     for kind in FaultKind::COMMON {
-        // The first table lists the fields of each fault, the last one the backends.
         let row = page.lines().rfind(|line| line.starts_with(&format!("| `{kind}` |")));
         let row = row.unwrap_or_else(|| panic!("{kind} has no row"));
         for (cell, backend) in row.split('|').map(str::trim).skip(3).zip([Local, Plain, Docker]) {

@@ -60,7 +60,7 @@ fn rise_is_at_the_unlucky_draw_for_any_number_of_jobs() {
         event(&ended, "doomed");
         assert!(length_of_rise(&ended) < 0.5, "{}", ended.text);
 
-        let page = site.path(ended.after("Page: "));
+        let page = site.path(ended.after("Report: "));
         assert!(fs::read_to_string(&page).unwrap().contains(r#"id="chances""#));
         fs::read_to_string(page.with_file_name("bisection.json")).unwrap()
     };

@@ -7,7 +7,7 @@ use crate::systems::{alone, offline_images};
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const README: &str = include_str!("../../../../README.md");
-const GUIDE: &str = include_str!("../../../../docs/compose.md");
+const GUIDE: &str = include_str!("../../../../docs/store/compose.md");
 
 /// Sets up a site like a clone after `offline-images.sh`, but without the image of the store.
 const SET_UP: &str = r#"

@@ -41,7 +41,7 @@ fn own_workload_takes_part_in_every_command() {
 
     let failed = site.line(&format!("run {flags} --seed 1 -- torn-read"));
     failed.fails(&["modest"], &["too rich"]);
-    assert!(fs::read_to_string(site.path(failed.after("page: "))).unwrap().contains("too rich"));
+    assert!(fs::read_to_string(site.path(failed.after("report: "))).unwrap().contains("too rich"));
     site.line(&format!("shrink {flags} --guarantee modest --runs 8 -- torn-read")).assert(0, &[]);
 
     let soak = site.line(&format!("soak {flags} --runs 1 -- torn-read"));

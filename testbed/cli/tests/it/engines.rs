@@ -1,10 +1,11 @@
-//! Runs the table of storage engines in `docs/engines.md`, with the nodes of `examples/engines`.
+//! Runs the table of storage engines in `examples/engines/README.md`, with the nodes of
+//! `examples/engines`.
 
 use std::process::Command;
 
 use crate::program::Site;
 
-const PAGE: &str = include_str!("../../../../docs/engines.md");
+const PAGE: &str = include_str!("../../../../examples/engines/README.md");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/engines");
 
 /// Crash points that a safe setting must pass.

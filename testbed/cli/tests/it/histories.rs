@@ -137,6 +137,24 @@ fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
 }
 
 #[test]
+fn check_writes_the_file_that_out_names_and_keeps_its_verdict() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let history = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/history/transactions.edn");
+    let check = |name: &str| {
+        let out = dir.path().join(name);
+        let output = checker(&["check", history, "--out", out.to_str().unwrap()]);
+        (code(&output), std::fs::read_to_string(out).unwrap_or_default())
+    };
+
+    for (name, start) in [("a.html", "<!DOCTYPE"), ("a.svg", "<svg"), ("a.jsonl", "{")] {
+        let (code, content) = check(name);
+        assert!(code == Some(1) && content.starts_with(start), "{name}: {code:?}");
+    }
+    assert_eq!(check("missing/a.html").0, Some(1));
+    assert_eq!(check("a.txt").0, Some(2));
+}
+
+#[test]
 fn every_name_that_a_run_prints_is_explained() {
     let checks = testbed::workload::check::explanations().map(|entry| entry.name);
     let workloads = testbed::workload::ALL.iter().map(|kind| kind.name());
@@ -293,7 +311,7 @@ fn node_events_that_only_look_impossible_are_read() {
 
 #[test]
 fn every_guarantee_is_explained() {
-    let all = checker(&["explain"]);
+    let all = checker(&["explain", "checks"]);
     assert_eq!(code(&all), Some(0), "{all:?}");
 
     for guarantee in checker::Guarantee::ALL {

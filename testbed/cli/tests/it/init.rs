@@ -1,4 +1,6 @@
-//! `splitbrain init`: its example runs, and it overwrites nothing.
+//! `init`, and the commands that find its files in their directory.
+//!
+//! Goal: two commands lead from an empty directory to a bug, and no file is overwritten.
 
 use std::fs;
 
@@ -11,7 +13,10 @@ fn no_file_is_overwritten() {
     site.write("system.schema.json", "mine");
 
     site.line("init").explains(2, &[]);
-    site.line("init -o other.toml").assert(0, &[]);
+    site.line("init --example shop").assert(2, &[]);
+    assert!(!site.path("web.py").exists());
+
+    site.line("init -o other.toml").assert(0, &["soak -s other.toml"]);
     for file in ["system.toml", "system.schema.json"] {
         assert_eq!(fs::read_to_string(site.path(file)).unwrap(), "mine");
     }
@@ -26,6 +31,17 @@ fn compose_file_gets_the_command_that_tests_it() {
 }
 
 #[test]
+fn directory_with_no_system_or_with_two_is_refused() {
+    let site = Site::new();
+    site.line("soak").explains(2, &["splitbrain init"]);
+
+    site.write("node.toml", "run = []\nworkload = 'echo'");
+    site.line("soak").explains(2, &[]);
+    site.line("init").assert(0, &[]);
+    site.line("soak").explains(2, &["both"]);
+}
+
+#[test]
 #[ignore = "long, needs virtual time"]
 fn example_runs_and_loses_writes_only_without_syncs() {
     let site = Site::new();
@@ -33,6 +49,48 @@ fn example_runs_and_loses_writes_only_without_syncs() {
     let fault = "[[fault]]\nat = '2s'\npower_loss = 'all'\nfor = '1s'";
     site.write("loss.toml", &format!("name = 'x'\nworkload.duration = '8s'\n{fault}"));
 
-    site.line("run loss.toml -s system.toml").assert(0, &[]);
-    site.line("run loss.toml -s system.toml --set synchronous=off").fails(&["no_lost_write"], &[]);
+    site.line("run loss.toml").assert(0, &[]);
+    site.line("run loss.toml --set synchronous=off").fails(&["no_lost_write"], &[]);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn soak_tests_its_saved_findings_first() {
+    let site = Site::new();
+    site.line("init --example broadcast").assert(0, &[]);
+    let found = site.line("soak --seed 1 --jobs 1");
+    found.fails(&["no_lost_write"], &["FAILURE 1"]);
+    assert!(site.path(found.after("report: ")).is_file());
+
+    // The finding decides, whether or not the search goes on.
+    let again = site.line("soak");
+    again.fails(&["no_lost_write"], &["1 saved finding still fails"]);
+    assert!(!again.text.contains("seeds from"), "{}", again.text);
+    site.line("soak --runs 1 --shrink 0").assert(1, &["still fails", "seeds from"]);
+
+    // With other flags, the finding says nothing.
+    let other = site.line("soak --nodes 1 --runs 1");
+    assert!(!other.text.contains("still fails"), "{}", other.text);
+
+    let node = fs::read_to_string(site.path("mine.py")).unwrap();
+    site.write("mine.py", &node.replace("].clear()", "].difference_update(batch)"));
+    let fixed = site.line("soak --runs 2");
+    assert!(fixed.code != 1 && fixed.text.contains("no longer fails"), "{}", fixed.text);
+}
+
+#[test]
+#[ignore = "long, needs virtual time"]
+fn nodes_flag_is_a_number_in_every_command() {
+    let site = Site::new();
+    site.line("init --example broadcast").assert(0, &[]);
+
+    // Regression: `test` took 5 as the name of a single node.
+    for line in [
+        "test -w broadcast --bin ./mine.py --nodes 5 --time-limit 1 --seed 1",
+        "run no-faults --nodes 5 --seed 1",
+    ] {
+        let ended = site.line(line);
+        let scenario = site.path(ended.after("report: ")).with_file_name("scenario.toml");
+        assert!(fs::read_to_string(scenario).unwrap().contains("nodes = 5"), "{line}");
+    }
 }

@@ -1,4 +1,4 @@
-//! The results of `docs/libraries.md`, with the pinned versions from PyPI.
+//! The results of `examples/libraries/README.md`, with the pinned versions from PyPI.
 
 use std::process::Command;
 

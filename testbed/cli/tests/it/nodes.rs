@@ -99,7 +99,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
     for (workload, bug, flags, parts) in BUGS {
         let ended = site.line(&test(workload, bug, flags));
         ended.assert(1, parts);
-        let page = std::fs::read_to_string(site.path(ended.after("page: "))).unwrap();
+        let page = std::fs::read_to_string(site.path(ended.after("report: "))).unwrap();
         assert!(page.contains("Messages around the evidence\">"), "{workload} has no diagram");
         assert!(page.contains("Node output") || workload != "broadcast");
 
@@ -212,39 +212,4 @@ fn command_lines_of_gossip_glomers_work() {
         let workload = line.split(' ').nth(1).unwrap();
         site.line(&format!("test {line} --bin ./workloads.py {workload}")).assert(0, &[]);
     }
-}
-
-/// The commands of a page, with the files that it has shown until then. Each must end as its output
-/// there says.
-#[test]
-#[ignore = "long, needs virtual time"]
-fn tutorial_finds_and_fixes_both_bugs() {
-    let site = site();
-    let page = include_str!("../../../../docs/your-node.md");
-    let racy = include_str!("../../../../examples/nodes/racy_broadcast.py");
-    let first = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
-    let mut tests = page.lines().filter(|line| line.starts_with("splitbrain test"));
-    let mut next = |node: &str, code, parts: &[&str]| {
-        site.script("mine.py", node);
-        site.line(tests.next().unwrap()).assert(code, parts);
-    };
-
-    next(first, 0, &[]);
-    next(first, 1, &["lost in a partition"]);
-    next(racy, 0, &[]);
-
-    // The hundred seeds run in batches, until one fails.
-    let search = tests.next().unwrap();
-    let batch = |first| site.line(&search.replace("1..100", &format!("{first}..{}", first + 9)));
-    let found = (1..100).step_by(10).map(batch).find(|ended| ended.code == 1);
-    let found = found.expect("one of the seeds shows the race");
-    found.fails(&["no_lost_element"], &["never returned"]);
-    let replay = found.after("replay: ").to_owned();
-    site.line(&replay).fails(&["no_lost_element"], &["has the same operations and messages"]);
-
-    let fix = "unsent[peer].difference_update(batch)";
-    assert!(page.contains(fix));
-    site.script("mine.py", &racy.replace("unsent[peer].clear()", fix));
-    site.line(&format!("{replay} --around verdict"))
-        .assert(3, &["inputs differ", "mine.py", "diverges at"]);
 }

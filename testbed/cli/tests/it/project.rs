@@ -71,7 +71,7 @@ fn a_failure_comes_with_a_small_run_that_repeats() {
 
     let ended = site.line("project score 2 --part one-restart --shrink-for 3s");
     ended.assert(1, &["0/15", "Reduced from", "is violated"]);
-    assert!(site.path(ended.after("page: ")).is_file());
+    assert!(site.path(ended.after("report: ")).is_file());
     site.line(ended.after("replay: splitbrain ")).fails(&["no_lost_write"], &["VIOLATED"]);
 }
 
@@ -168,7 +168,7 @@ fn a_search_ends_with_a_run_that_repeats() {
 
     let ended = site.line("project score 5 --part search-three --shrink-for 0s");
     ended.assert(1, &["0/12"]);
-    assert!(site.path(ended.after("page: ")).is_file());
+    assert!(site.path(ended.after("report: ")).is_file());
     site.line(ended.after("replay: splitbrain ")).assert(1, &[]);
 }
 

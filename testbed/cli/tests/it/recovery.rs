@@ -193,7 +193,7 @@ fn cluster_that_stays_without_a_leader_violates_answers_again() {
 
     let page = run.text.split_whitespace().find(|word| word.ends_with("report.html")).unwrap();
     let page = fs::read_to_string(site.path(page)).unwrap();
-    assert!(page.contains("guarantees is violated"));
+    assert!(page.contains("checks is violated"));
 }
 
 /// Regression: the file allowed all else that its run had violated, and so hid later bugs.

@@ -60,7 +60,7 @@ fn stopped_replay_keeps_files_and_logs_and_gives_no_verdict() {
         ended.assert(3, &["Stopped at"]);
         assert!(!ended.text.contains("holds") && !ended.text.contains("VIOLATED"), "{ended:?}");
 
-        let page = fs::read_to_string(site.path(ended.after("Page: "))).unwrap();
+        let page = fs::read_to_string(site.path(ended.after("Report: "))).unwrap();
         assert!(page.contains(r#""text":"tick""#) && !page.contains(r#"id="verdicts""#));
         let ticks = site.path(ended.after("Files of n2: ")).join("ticks");
         fs::read_to_string(ticks).unwrap().lines().count()
@@ -114,7 +114,7 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
 #[ignore = "long, needs servers"]
 fn system_that_starts_only_in_real_time_needs_the_flag() {
     let site = site("test -d /sys/module || exec unshare --user true; sleep 600");
-    site.line("run short.toml --system mine.toml --real-time").fails(&["no_lost_write"], &[]);
+    site.line("run short.toml --system mine.toml --backend real").fails(&["no_lost_write"], &[]);
 
     for command in [
         "run short.toml",
@@ -124,7 +124,7 @@ fn system_that_starts_only_in_real_time_needs_the_flag() {
         "repeats short.toml",
     ] {
         let ended = site.line(&format!("{command} --system mine.toml"));
-        ended.assert(2, &["unshare", "--real-time"]);
+        ended.assert(2, &["unshare", "--backend real"]);
     }
 }
 
@@ -149,7 +149,7 @@ fn only_commands_that_obey_real_time_list_it() {
         help.assert(0, &[]);
 
         let obeys = ["run", "test", "soak"].contains(&command);
-        assert_eq!(help.text.contains("--real-time"), obeys, "{command}");
+        assert_eq!(help.text.contains("--backend <"), obeys, "{command}");
     }
 }
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::json;
+use clap::ValueEnum as _;
+use serde_json::{Value, json};
 use testbed::schema::Format;
 
 use crate::program::Site;
@@ -77,6 +78,44 @@ fn mistake_gets_its_line_and_a_suggestion() {
         });
         let place = format!("bad.toml:{}: ", text.lines().count());
         ended.assert(2, &[&place, &format!("{meant}?")]);
+    }
+}
+
+/// The table of the fields of `FORMAT` or `FORMAT DEFINITION`.
+fn table_of_fields(name: &str) -> String {
+    let (format, definition) = name.split_once(' ').unwrap_or((name, ""));
+    let format = Format::from_str(format, false).unwrap();
+    let schema: Value = serde_json::from_str(format.schema()).unwrap();
+    let table = if definition.is_empty() { &schema } else { &schema["definitions"][definition] };
+
+    let mut text = "| Field | Meaning |\n|---|---|\n".to_owned();
+    for (field, about) in table["properties"].as_object().expect(name) {
+        let words = Vec::from_iter(about["description"].as_str().unwrap().split_whitespace());
+        text += &format!("| `{field}` | {} |\n", words.join(" "));
+    }
+    text
+}
+
+/// A table that follows `<!-- fields: NAME -->` is generated. `BLESS=1` rewrites it.
+#[test]
+fn tables_of_fields_in_the_book_follow_the_schemas() {
+    const MARK: &str = "<!-- fields: ";
+    let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/testbed");
+
+    for path in std::fs::read_dir(book).unwrap().map(|entry| entry.unwrap().path()) {
+        let page = std::fs::read_to_string(&path).unwrap();
+        let mut parts = page.split(MARK);
+        let mut fresh = parts.next().unwrap().to_owned();
+        for part in parts {
+            let (name, rest) = part.split_once(" -->\n\n").unwrap();
+            fresh += &format!("{MARK}{name} -->\n\n{}", table_of_fields(name));
+            fresh.extend(rest.split_inclusive('\n').skip_while(|line| line.starts_with('|')));
+        }
+
+        if fresh != page {
+            assert!(std::env::var_os("BLESS").is_some(), "{} is out of date", path.display());
+            std::fs::write(path, fresh).unwrap();
+        }
     }
 }
 

@@ -371,7 +371,7 @@ fn log_failures_count_in_virtual_time_and_recur_in_real_time() {
     finds(&site, &format!("x.toml {SERVER}"), &["n1 has logged", "FATAL 7"]);
 
     let real = site.line(&format!("soak x.toml {SERVER} --backend plain --runs 1"));
-    real.fails(&["assertions"], &["recurs in 4 of 4", "page: "]);
+    real.fails(&["assertions"], &["reproduces with 4 of 4", "report: "]);
     site.line(real.after("test a fix: ")).fails(&["assertions"], &["FATAL 7"]);
 }
 

@@ -1,4 +1,4 @@
-//! The application of `docs/your-application.md`.
+//! The application of `docs/testbed/your-application.md`.
 //!
 //! Goal: a plain soak finds each of its bugs, and nothing in the fixed version.
 
@@ -15,7 +15,7 @@ fn soak(bug: &str) -> Ended {
 #[test]
 fn tutorial_shows_the_whole_system_file() {
     let file = std::fs::read_to_string(SYSTEM).unwrap();
-    assert!(include_str!("../../../../docs/your-application.md").contains(&file));
+    assert!(include_str!("../../../../docs/testbed/your-application.md").contains(&file));
     assert!(file.lines().count() <= 25);
 }
 

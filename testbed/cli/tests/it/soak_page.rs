@@ -126,7 +126,7 @@ fn reader_gets_from_a_moved_index_to_the_run_of_a_failure() {
     for page in pages.as_array().unwrap() {
         browser.open(page.as_str().unwrap());
         let text = browser.run("document.body.innerText").to_string();
-        for part in [MARKUP, "recurs in", "Test a fix", "ok operations", "not tested"] {
+        for part in [MARKUP, "reproduces with", "Test a fix", "ok operations", "not tested"] {
             assert!(text.contains(part), "no `{part}` in {text}");
         }
         assert_eq!(browser.run("document.documentElement.scrollWidth <= innerWidth"), true);

@@ -34,7 +34,7 @@ fn replay(site: &Site, scenario: &str, more: &str) -> PathBuf {
 
     let ended = site.line("replay faults.toml --system store.toml --seed 1 --report");
     ended.fails(&["linearizable"], &[]);
-    site.path(ended.after("Page: "))
+    site.path(ended.after("Report: "))
 }
 
 /// The lines of a file next to the page.

@@ -78,7 +78,7 @@ fn crash_names_its_line_and_leaves_a_small_core_that_gdb_opens() {
     let frame = format!("(SIGSEGV) in apply at {}\n", program.line("crashes"));
     ended.fails(&["node_stopped"], &[&frame, "replay: splitbrain"]);
 
-    for file in [ended.after("stacks: "), ended.after("page: ")] {
+    for file in [ended.after("stacks: "), ended.after("report: ")] {
         let text = program.read(file);
         assert!(text.contains(&program.line("joins")) && !text.contains("a secret"), "{text}");
     }

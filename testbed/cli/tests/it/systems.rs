@@ -124,7 +124,7 @@ fn run_in_containers(scenarios: &[&str]) {
 #[ignore = "long, needs servers"]
 fn cluster_stays_up_can_be_entered_and_ends() {
     let site = Site::new();
-    let up = site.run(&["up", "--system", "redis"]);
+    let up = site.run(&["cluster", "up", "--system", "redis"]);
     up.assert(0, &["10.77.0.1"]);
 
     let number = up.text.split(' ').nth(1).unwrap();

@@ -145,7 +145,7 @@ fn every_engine_survives_power_losses_while_slots_move() {
     }
 }
 
-/// The last step of `docs/plug-in.md`.
+/// The last step of `docs/store/plug-in.md`.
 #[test]
 #[ignore = "nightly, needs ZooKeeper"]
 fn engine_of_another_crate_survives_power_losses() {

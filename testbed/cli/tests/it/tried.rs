@@ -1,4 +1,4 @@
-//! Keeps the table of `docs/servers.md` true.
+//! Keeps the table of `examples/servers/README.md` true.
 
 use std::process::Command;
 

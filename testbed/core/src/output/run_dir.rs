@@ -85,7 +85,8 @@ fn checker_flags(scenario: &Scenario) -> Vec<String> {
     let flags = [
         model.map(|model| format!("--model={model}")),
         consistency.map(|level| format!("--consistency={}", level.name())),
-        set.forbids_stale.then(|| "--forbid-stale".to_owned()),
+        set.forbids_stale.then(|| "--set".to_owned()),
+        set.forbids_stale.then(|| "forbid_stale=true".to_owned()),
     ];
     flags.into_iter().flatten().collect()
 }

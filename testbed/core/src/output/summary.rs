@@ -27,7 +27,7 @@ use crate::workload::Check;
 
 /// Why the pass of a shrunk file with its own seed is inconclusive.
 const WEAK_PASS: &str = "this file was saved because its seed failed, and nearly any change makes \
-    that one seed pass; run the whole finding, or add --seeds";
+    that one seed pass; run the whole finding, or add --runs";
 
 /// Summary of one scenario under one variant.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -30,7 +30,7 @@ impl CallCounts {
         (percent >= PERCENT_MIN && self.of_probes >= runs * CALLS_PER_RUN_MIN).then(|| {
             format!(
                 "the commands of probes and roles cost {percent}% of all system calls; for faster \
-                 runs, replace them by `tcp`, `http` or `client` requests (docs/systems.md)"
+                 runs, replace them by `tcp`, `http` or `client` requests (docs/testbed/systems.md)"
             )
         })
     }

@@ -95,7 +95,7 @@ pub struct RunResult {
     pub restarted: Option<String>,
     /// Other artifacts to keep, by file name in the run's directory.
     pub artifacts: BTreeMap<String, Vec<u8>>,
-    /// With `--keep-data`: a copy of the nodes' data, which is moved into the run's directory.
+    /// With `--keep data`: a copy of the nodes' data, which is moved into the run's directory.
     pub data: Option<PathBuf>,
 }
 
@@ -148,7 +148,7 @@ impl RunResult {
     pub fn notes_on_virtual_time(&self) -> impl Iterator<Item = String> {
         let calls = listed(&self.denied);
         let denied = (!self.denied.is_empty()).then(|| {
-            format!("virtual time has denied {calls}; if a program needs that, use --real-time")
+            format!("virtual time has denied {calls}; if a program needs that, use --backend real")
         });
         denied.into_iter().chain(self.liberties.iter().cloned())
     }

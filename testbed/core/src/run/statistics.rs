@@ -87,7 +87,9 @@ impl Statistics {
         let operations = counted(*operations, "operation");
         let mut lines = vec![format!("availability: {share} ({ok} of {operations} ok)")];
 
-        if let Some((messages, msgs_per_op)) = messages.zip(*msgs_per_op) {
+        if let Some((messages, msgs_per_op)) = messages.zip(*msgs_per_op)
+            && messages > 0
+        {
             let messages = counted(messages as usize, "message");
             lines.push(format!("msgs-per-op: {msgs_per_op:.2} ({messages} between servers)"));
         }

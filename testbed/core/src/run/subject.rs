@@ -12,7 +12,7 @@ use crate::spec::system::{Source, text};
 use crate::workload::CommandLine;
 
 /// The flags whose effect a scenario file does not keep.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Subject {
     /// `--system`. The simulator has neither this, nor `bin`, nor `arguments`.

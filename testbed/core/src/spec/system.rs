@@ -145,7 +145,7 @@ pub struct Description {
     pub workload: Option<Spanned<Workloads>>,
     /// The shipped scenarios that are written for this system, besides the common ones.
     pub suite: Option<Suite>,
-    /// How to find out whether the servers are installed.
+    /// For `doctor`: the command `version`, and a `hint` in case it fails.
     pub install: Option<Install>,
     /// A line of a server's log that matches one of these violates the check `assertions`.
     #[serde(default)]
@@ -160,7 +160,7 @@ pub struct Description {
     pub tolerates: Option<Vec<Spanned<String>>>,
     /// Number of nodes of the cluster, or of each shard, that may be lost. Default: a minority.
     pub can_lose: Option<Spanned<u16>>,
-    /// When a host whose process has exited by itself is started again. Default: no.
+    /// Whether a process that exits is started again: `no` (the default), `always` or `on-failure`.
     pub restart: Option<Restart>,
     /// Time that the nodes get to catch up: after the faults, and again before the final reads.
     #[serde(default)]
@@ -178,7 +178,7 @@ pub struct Description {
     pub setup: Option<Template>,
     /// A command that runs once, after the nodes have started. It is repeated until it succeeds.
     pub bootstrap: Option<Template>,
-    /// The user of the servers and of `setup`, if this program runs as root.
+    /// The user of the servers and of `setup`, if you are root on the backend `plain`.
     pub user: Option<String>,
     /// The parameters that give the number of shards and of their members.
     pub sharding: Option<Sharding>,
@@ -191,7 +191,7 @@ pub struct Description {
     /// Placeholders that stand for all nodes.
     #[serde(default)]
     pub lists: OrderedTable<List>,
-    /// The processes of each node.
+    /// The processes of each node, with their `run` command and an optional `name`.
     #[serde(default)]
     pub process: Vec<Process>,
     /// Files of each node, by their paths in its directory.
@@ -206,7 +206,7 @@ pub struct Description {
     /// Helper processes, which no fault affects. They print events.
     #[serde(default)]
     pub observer: Vec<Process>,
-    /// Behaviour of a node's disk.
+    /// The disk of a node: its `model`, its `size`, and its `scratch` files.
     #[serde(default)]
     pub disk: Disk,
     /// Commands or requests that inspect the cluster.
@@ -215,7 +215,7 @@ pub struct Description {
     /// Targets of faults.
     #[serde(default)]
     pub roles: OrderedTable<Role>,
-    /// The lines in which a node logs that it leads, for the page of a run.
+    /// The lines in which a node logs that it leads, for the report of a run.
     pub leader_log: Option<LeaderLog>,
     /// Events at which a fault can start, by their text in `when`.
     #[serde(default)]

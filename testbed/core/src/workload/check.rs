@@ -50,7 +50,7 @@ pub(super) const FREE_NAME: &str =
 
 /// No check has this name.
 #[derive(Debug, thiserror::Error)]
-#[error("unknown guarantee \"{name}\"; {}", self.advice())]
+#[error("unknown check \"{name}\"; {}", self.advice())]
 pub struct UnknownCheck {
     name: String,
     known: Vec<Check>,
@@ -67,7 +67,7 @@ impl UnknownCheck {
     fn advice(&self) -> String {
         match most_similar(&self.name, self.known.iter().map(|check| check.name())) {
             Some(name) => format!("did you mean \"{name}\"?"),
-            None => format!("the guarantees are {}", listed(&self.known)),
+            None => format!("the checks are {}", listed(&self.known)),
         }
     }
 }
@@ -243,6 +243,12 @@ pub fn explanations() -> impl Iterator<Item = &'static Entry> {
         &entries::EXIT_CODE,
         &entries::MAJORITY_SERVES,
     ])
+}
+
+/// What the clients of a built-in workload do. It is empty for any other name.
+#[must_use]
+pub fn workload_summary(name: &str) -> String {
+    builtins().filter(|kind| kind.name() == name).map(Definition::summary).collect()
 }
 
 /// Explains a check, an anomaly, a model or a workload.

@@ -1,5 +1,5 @@
-//! A workload of the user: a file that names programs. `docs/your-workload.md` describes the file
-//! and both protocols.
+//! A workload of the user: a file that names programs. `docs/testbed/your-tests.md` describes the
+//! file and both protocols.
 //!
 //! | file | content |
 //! |---|---|

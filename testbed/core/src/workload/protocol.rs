@@ -1,5 +1,5 @@
 //! Requests and replies as JSON: the message bodies and error codes of Maelstrom. Stdio nodes use
-//! them, and so do the client programs of servers. `docs/nodes.md` is the reference.
+//! them, and so do the client programs of servers. `docs/testbed/workloads.md` is the reference.
 
 use checker::maelstrom::{KEY_DOES_NOT_EXIST, PRECONDITION_FAILED};
 use checker::text::shortened;
@@ -35,7 +35,7 @@ const DEFINITE: [(u32, &str); 9] = [
 /// The fields that every message has.
 const ENVELOPE: [&str; 3] = ["type", "in_reply_to", "msg_id"];
 
-/// The fields that any reply may have. `docs/systems.md` describes them.
+/// The fields that any reply may have. `docs/testbed/systems.md` describes them.
 const OPTIONAL: [&str; 7] =
     ["version", "version_shard", "token", "shard", "slot", "node", "violation"];
 

@@ -131,9 +131,9 @@ impl WorkloadSettings {
         (0..self.keys).map(key).collect()
     }
 
-    /// Minimum number of acknowledged operations. A run with fewer fails. The default is five
-    /// eighths of what the clients can do, and at most 300. A burst counts as one operation, since
-    /// it provokes conflicts.
+    /// Minimum number of acknowledged operations. A run with fewer is inconclusive. The default is
+    /// five eighths of what the clients can do, and at most 300. A burst counts as one operation,
+    /// since it provokes conflicts.
     #[must_use]
     pub fn min_ok(&self) -> u64 {
         let rounds = self.operations() as u64 / u64::from(self.burst);

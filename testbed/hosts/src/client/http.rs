@@ -1,4 +1,5 @@
-//! The built-in HTTP client, which follows the mapping of the system file (`docs/http.md`).
+//! The built-in HTTP client, which follows the mapping of the system file
+//! (`docs/testbed/systems.md`).
 //!
 //! It uses the sockets of the runner, so in virtual time it costs neither a process nor a system
 //! call. It sends each request at most once.

@@ -1,6 +1,6 @@
 //! A client in any language: a program that reads one request a line from stdin, and prints one
-//! reply a line. `docs/systems.md` describes the protocol. Its requests, replies and error codes
-//! are the message bodies of Maelstrom's workloads.
+//! reply a line. `docs/testbed/systems.md` describes the protocol. Its requests, replies and error
+//! codes are the message bodies of Maelstrom's workloads.
 //!
 //! Each session has one process. It is replaced only if it hangs, so it can keep a session's state.
 

@@ -15,7 +15,7 @@ pub(crate) fn remark(calls: &BTreeSet<String>) -> String {
     }
     format!(
         "\nvirtual time has denied it these system calls: {}. Most programs do without them; if \
-         this one cannot, use --real-time",
+         this one cannot, use --backend real",
         listed(calls)
     )
 }

@@ -187,7 +187,7 @@ fn exit_advice(status: ExitStatus) -> &'static str {
 fn tracer_advice(error: &tracer::Error) -> &'static str {
     match error {
         tracer::Error::Loop { .. } => {
-            ". If the loop waits for another thread, let it sleep or block, or use --real-time"
+            ". If the loop waits for another thread, let it sleep or block, or use --backend real"
         }
         tracer::Error::TooMany(..) => ". Look for a loop or a recursion that starts them",
         _ => "",

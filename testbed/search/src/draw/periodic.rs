@@ -147,10 +147,16 @@ fn fault(periodic: &Periodic, recurring: PeriodicFault, mut generator: Generator
         PeriodicFault::Loss
         | PeriodicFault::Duplicate
         | PeriodicFault::Reorder
-        | PeriodicFault::Bandwidth => {
+        | PeriodicFault::Bandwidth
+        | PeriodicFault::Network => {
+            let has_all = periodic.faults.contains(&PeriodicFault::Network);
             let mut share = |recurring| {
                 let percent = generator.rng.random_range(10..=30);
-                if periodic.faults.contains(&recurring) { f64::from(percent) / 100.0 } else { 0.0 }
+                if has_all || periodic.faults.contains(&recurring) {
+                    f64::from(percent) / 100.0
+                } else {
+                    0.0
+                }
             };
             let conditions = LinkConditions {
                 loss: share(PeriodicFault::Loss),

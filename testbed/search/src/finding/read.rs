@@ -14,7 +14,7 @@ use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
-use super::flags::value_of;
+use super::flags::{Portable, value_of};
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };
@@ -129,6 +129,17 @@ impl SavedFinding {
     #[must_use]
     pub fn is_own(&self) -> bool {
         trust::is_own(&self.manifest)
+    }
+
+    /// Whether a soak of this scenario, with the same flags and in virtual time, has found it.
+    #[must_use]
+    pub fn was_found_in(&self, scenario: &Scenario) -> bool {
+        let Manifest { finding, flags, real_time, .. } = &self.manifest;
+        finding.scenario == scenario.id
+            && finding.variant == scenario.label()
+            && finding.disk_model == scenario.disk_model
+            && *flags == Portable::of(scenario).flags
+            && real_time.is_none()
     }
 
     /// Name of the scenario whose run is recorded.

@@ -108,11 +108,11 @@ impl Draft<'_> {
         }
 
         let mut lines = Vec::new();
-        let Test { file, rate, .. } = self.test();
+        let Test { rate, .. } = self.test();
         if rate.runs > 0 {
-            lines.push(format!("recurs in {rate} of {file}"));
+            lines.push(format!("reproduces with {rate}"));
         }
-        lines.push(format!("page: {}", quoted(&dir.join(PAGE).to_string_lossy())));
+        lines.push(format!("report: {}", quoted(&dir.join(PAGE).to_string_lossy())));
         if self.repeats() {
             lines.push(format!("replay: {}{unrecorded}", self.command("replay", dir)));
         }

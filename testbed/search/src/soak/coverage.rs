@@ -90,7 +90,7 @@ impl Coverage {
             (hides_leader && has_file, "the leader, if there is one; add it to [roles]"),
             (
                 hides_leader && !has_file,
-                "the leader, if there is one; let it report itself (docs/nodes.md)",
+                "the leader, if there is one; let it report itself (docs/testbed/workloads.md)",
             ),
             (
                 has_replicas && scenario.can_lose() == 0,
@@ -244,7 +244,7 @@ impl Coverage {
         if !left_out.is_empty() {
             let left_out = listed(left_out);
             gaps.push(format!(
-                "{left_out}; see --faults and `tolerates`, or script them (docs/soak.md)"
+                "{left_out}; see --faults and `tolerates`, or script them (docs/testbed/soak.md)"
             ));
         }
 

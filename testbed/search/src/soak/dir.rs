@@ -13,6 +13,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use testbed::error::{Error, SoakDirError};
@@ -27,6 +28,9 @@ use crate::finding::{Finding, MANIFEST, is_unfinished};
 const FORMAT: u32 = 10;
 
 const REPEATS: &str = "repeats.jsonl";
+
+const LOCK_ATTEMPTS: u32 = 20;
+const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The subdirectory for failures under stricter disk models.
 pub(super) const STRICTER: &str = "stricter";
@@ -98,6 +102,26 @@ fn tally_file(config: &Config) -> PathBuf {
         config.scenarios.iter().chain(&config.crash_points).map(without_date).collect();
     let name = hash((scenarios, config.scenarios.len(), config.slice, &config.commit));
     config.out.join(format!("tally-{name}.json"))
+}
+
+/// Reserves the tally of a config for as long as the returned file is open.
+///
+/// # Errors
+/// If a soak with the same config is running, whose tally this one would replace.
+#[expect(clippy::disallowed_methods, reason = "it waits for real processes")]
+pub fn lock(config: &Config) -> Result<fs::File, Error> {
+    let tally = tally_file(config).with_extension("lock");
+    let path = config.out.join(format!(".{}", tally.file_name().unwrap_or_default().display()));
+    let file = fs::File::create(&path).map_err(|source| Error::Unwritable { path, source })?;
+
+    // The children of a killed soak hold its lock for a moment longer.
+    for _ in 0..LOCK_ATTEMPTS {
+        match file.try_lock() {
+            Err(fs::TryLockError::WouldBlock) => std::thread::sleep(LOCK_INTERVAL),
+            _ => return Ok(file), // Some file systems have no locks.
+        }
+    }
+    Err(Error::Locked { dir: config.out.clone() })
 }
 
 /// Writes the tally of a config, for [`resume`] and [`tallies`].

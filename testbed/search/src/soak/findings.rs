@@ -11,6 +11,7 @@ use checker::text::counted;
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use testbed::error::Error;
+use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome, Sought};
 use testbed::output::run_dir::{self, command, replay_command};
 use testbed::plan::Plan;
@@ -43,7 +44,7 @@ const LISTED_MAX: usize = 6;
 /// Which runs to keep. A run that fails regardless of the guarantees is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Keep {
-    /// Runs that violate a guarantee which must hold
+    /// Runs that violate a check which must hold
     Unexpected,
     /// Also runs with an expected violation
     Violated,
@@ -119,7 +120,7 @@ impl Triage<'_> {
         if runs.count == 1 {
             runs.lines = self.save_example("inconclusive", symptom, report)?;
             if matches!(symptom, Symptom::Failed(Failure::NeedsRealTime { .. })) {
-                runs.lines.push("to test without virtual time, pass --real-time".to_owned());
+                runs.lines.push("to test without virtual time, pass --backend real".to_owned());
             }
         }
         if runs.is_error || runs.count == 1 {
@@ -225,7 +226,8 @@ impl Triage<'_> {
             doubt: None,
         };
         draft.write_quickly(&dir)?;
-        self.control.found(&draft.finding);
+        let why = redaction.text(&draft.finding.why);
+        self.control.found(&Finding { why, ..draft.finding.clone() }, &dir.join(run_dir::PAGE));
 
         let Diagnosis { needs, lines } = if self.backend.is_real_time() {
             let lines = [draft.finding.why.clone()];
@@ -304,7 +306,8 @@ impl Triage<'_> {
         let options =
             shrink::Options { symptom: Some(symptom.clone()), runs_max, makes_test: true };
 
-        let go_on = |_| {
+        let go_on = |progress| {
+            self.control.shrinking(self.trial.plan.scenario.faults.len(), &progress);
             if self.control.stops_shrinking() {
                 ControlFlow::Break(())
             } else {
@@ -340,7 +343,8 @@ impl Triage<'_> {
             return format!("replay: {}", replay_command(&saved, seed));
         }
 
-        let run = format!("run --real-time --backend {}", self.backend.name());
+        let name = self.backend.name();
+        let run = format!("run --backend {}", if name == "stdio" { "real" } else { name });
         format!("try again: {}", command(&run, &saved, seed))
     }
 
@@ -366,8 +370,14 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
     );
 
     let mut lines = vec![shrunk.why.clone(), size];
-    for scheduled in faults.iter().take(LISTED_MAX) {
-        lines.push(format!("  {}", Wording::new(shrunk.scenario.topology()).timed(scheduled)));
+    for (index, scheduled) in faults.iter().enumerate().take(LISTED_MAX) {
+        let wording = Wording::new(shrunk.scenario.topology());
+        let mut beginnings = shrunk.result.events.iter().filter_map(FaultEvent::beginning);
+        let sentence = match beginnings.find(|event| event.index == index) {
+            Some(event) => wording.dated(scheduled, event.time),
+            None => wording.timed(scheduled),
+        };
+        lines.push(format!("  {sentence}"));
     }
     if faults.len() > LISTED_MAX {
         lines.push("  …".to_owned());

@@ -14,7 +14,7 @@ use super::merge::{Kind, stricter_failures};
 use super::tally::{FailureGroup, Inconclusive, StricterFailure, Tally};
 
 /// The labels of those lines about a finding that have its path.
-pub(super) const PAGE_LABEL: &str = "page: ";
+pub(super) const PAGE_LABEL: &str = "report: ";
 pub(super) const REPLAY_LABEL: &str = "replay: ";
 const STACKS_LABEL: &str = "stacks: ";
 pub(super) const TEST_LABEL: &str = "test a fix: ";

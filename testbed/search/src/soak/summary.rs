@@ -14,13 +14,18 @@ impl Tally {
     /// One line about a soak in progress.
     #[must_use]
     pub fn progress(&self) -> String {
-        format!(
-            "{}, {}, {} failed ({} distinct)",
-            self.counted_runs(),
-            counted(self.fault_count() as usize, "fault"),
-            self.found,
-            self.distinct.len()
-        )
+        let faults = counted(self.fault_count() as usize, "fault");
+        let mut line = format!("{}, {faults}", self.counted_runs());
+        if self.found > 0 {
+            line += &format!(", {} failed ({} distinct)", self.found, self.distinct.len());
+        }
+        line
+    }
+
+    /// Whether enough has been tested for a verdict.
+    #[must_use]
+    pub fn is_conclusive(&self) -> bool {
+        self.counts().doubt().is_none()
     }
 
     /// Its part of the report.
@@ -31,10 +36,11 @@ impl Tally {
             Some((low, high)) => format!(", seeds {low} to {high}"),
         };
         let time = clock(self.elapsed);
+        let found = if self.found > 0 { format!(", {} found", self.found) } else { String::new() };
 
         Table {
             name: self.name.clone(),
-            title: format!("{} in {time}, {} found{seeds}", self.counted_runs(), self.found),
+            title: format!("{} in {time}{found}{seeds}", self.counted_runs()),
             rows: if self.runs > 0 { self.rows() } else { Vec::new() },
         }
     }
@@ -94,8 +100,11 @@ impl Tally {
             row("known", format!("in {}: {name}", counted(*runs as usize, "run")));
         }
 
-        let total = self.fault_count();
-        row("faults", format!("{total}, of which {} at a system call", self.faults_at_points));
+        match (self.fault_count(), self.faults_at_points) {
+            (0, _) => {}
+            (total, 0) => row("faults", total.to_string()),
+            (total, aimed) => row("faults", format!("{total}, of which {aimed} at a system call")),
+        }
         let fired = self.faults.iter().filter(|(_, count)| **count > 0);
         for (title, line) in
             in_lines("", fired.map(|(name, count)| format!("{count} {name}")).collect())

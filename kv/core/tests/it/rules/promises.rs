@@ -67,7 +67,7 @@ fn r3_what_is_below_the_promise_is_refused_even_after_a_crash() {
     assert!(cluster.is_sent(n(2), n(1), |body| *body == stale), "{situation}. n2 must reply Stale");
 }
 
-/// The lost write of `docs/tour.md`.
+/// The lost write of `docs/course/tour.md`.
 #[test]
 fn r3_a_deposed_writer_gets_no_write_acknowledged() {
     let mut cluster = cluster(3, 2);

@@ -1,4 +1,5 @@
-//! `kv testbed client`: one session as a client process of the test bed (`docs/systems.md`).
+//! `kv testbed client`: one session as a client process of the test bed
+//! (`docs/testbed/systems.md`).
 
 use std::io::BufRead as _;
 use std::time::Duration;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-/// The steps that lose an acknowledged write under the unfenced protocol (`docs/model.md`).
+/// The steps that lose an acknowledged write under the unfenced protocol (`docs/store/model.md`).
 pub(crate) const NINE_STEPS: [&str; 9] = [
     "n2 receives from n1 (e1): Prepare after e0.o0 [], committed o0",
     "n1 receives from n2 (e1): Prepared up to o0, committed o0",

@@ -51,7 +51,7 @@ impl Backends for Programs {
         let only_in = |time: &str| {
             Err(Error::Usage(format!(
                 "this finding was measured in {time} time, and can be tested only there; remove \
-             --real-time or --backend, or run a copy of its scenario"
+                 --backend, or run a copy of its scenario"
             )))
         };
         match (&saved.manifest.real_time, requested_time(selection)?) {
@@ -62,7 +62,7 @@ impl Backends for Programs {
                 Ok(Box::new(stdio(&selection.program)))
             }
             (Some(name), _) => {
-                Ok(Box::new(real_by_name(selection.backend.as_ref().unwrap_or(name))?))
+                Ok(Box::new(real_by_name(selection.named_backend().unwrap_or(name))?))
             }
         }
     }
@@ -103,14 +103,15 @@ pub(in crate::cli) enum Time {
 /// Reads `--backend` and `--real-time`, which must agree. `None` if neither names a time.
 pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Time>, Error> {
     let program = &selection.program;
-    let of_backend = match (selection.backend.as_deref(), &program.bin) {
+    let of_backend = match (selection.named_backend(), &program.bin) {
+        (None, _) if selection.backend.is_some() => Some(Time::Real),
         (None, _) | (Some("stdio"), Some(_)) => None,
+        (Some("virtual"), _) => Some(Time::Virtual),
         (Some(other), Some(_)) => {
             return Err(Error::Usage(format!(
-                "the nodes of --bin run on the backend stdio; remove --backend {other}"
+                "the nodes of --bin cannot run on the backend {other}; use virtual or real"
             )));
         }
-        (Some("virtual"), None) => Some(Time::Virtual),
         (Some(name), None) => real_by_name(name).map(|_| Some(Time::Real))?,
     };
 
@@ -130,7 +131,7 @@ pub(in crate::cli) fn in_virtual_time(
     inspection: &Inspection,
 ) -> Result<Box<dyn Backend>, Error> {
     if requested_time(selection)? == Some(Time::Real) {
-        let flag = if selection.program.real_time { "--real-time" } else { "--backend" };
+        let flag = if selection.backend.is_some() { "--backend" } else { "--real-time" };
         return Err(Error::Usage(format!(
             "this command repeats runs, which needs virtual time; remove {flag}"
         )));
@@ -168,7 +169,7 @@ pub(in crate::cli) fn in_real_time(
     selection: &Selection,
     systems: &[SelectedSystem],
 ) -> Result<RealBackend, Error> {
-    match &selection.backend {
+    match selection.named_backend() {
         Some(name) => real_by_name(name),
         None if has_processes(systems) => Ok(RealBackend::Local),
         None => Ok(RealBackend::Docker),
@@ -183,9 +184,9 @@ fn real_by_name(name: &str) -> Result<RealBackend, Error> {
                 "this program has no simulator; run `splitbrain-sim`, or `cargo sim` in a clone"
                     .to_owned()
             }
-            _ => format!(
-                "there is no backend \"{name}\"; the backends are virtual, local, plain and docker"
-            ),
+            _ => {
+                format!("there is no backend \"{name}\"; use virtual, real, local, plain or docker")
+            }
         })
     })
 }

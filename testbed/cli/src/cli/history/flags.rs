@@ -8,35 +8,37 @@ use checker::{
     history::{FailedCas, Keys, NilRead},
 };
 use clap::{Args, Subcommand, ValueEnum};
+use testbed::problem::choices;
 
-use crate::cli::report::Junit;
+use crate::cli::report::ReportFlags;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Check recorded histories, such as Jepsen's; starts no system.
+    /// Check recorded histories, or combine the results of several soaks
     ///
-    /// A history is in JSON, EDN, Jepsen's log format or Plume's text format.
+    /// A history is in JSON, EDN, Jepsen's log format or Plume's text format. No system is started.
     ///
-    /// Exits with 0 if every guarantee holds, 1 if one is violated, 2 if an input is invalid, and 3
-    /// if none is violated but one is unknown.
+    /// Example: splitbrain check history.jsonl --out report.html
+    #[command(
+        after_help = "Exit codes: 0 all checks hold, 1 one is violated, 2 invalid input, 3 unknown."
+    )]
     Check {
-        /// History files; `-` reads stdin.
-        #[arg(required = true, value_name = "HISTORY")]
+        /// History files, `-` for stdin, or the directories of soaks
+        #[arg(required = true, value_name = "HISTORY|DIR")]
         histories: Vec<PathBuf>,
-        /// Print one JSON object for each history.
-        #[arg(long)]
-        json: bool,
+        /// Also write a report (.html), or convert the history (.jsonl, .edn)
+        ///
+        /// A file *.svg gets only the diagram, and a file *.json a trace for Perfetto. For soaks,
+        /// this is a new directory for all their findings.
+        #[arg(short, long, value_name = "FILE")]
+        out: Option<PathBuf>,
         #[command(flatten)]
-        junit: Junit,
+        report: ReportFlags,
         #[command(flatten)]
         input: Input,
     },
-    /// Write an HTML report of a history, with verdicts and a timeline.
-    ///
-    /// The report is one self-contained file, and also has rates and latencies. Exits with 0 if it
-    /// was written, with 2 if the history cannot be read, and with 3 if a limit is reached before
-    /// the report is written. For an invalid history, the report shows the error and the valid
-    /// lines.
+    /// Write the report of a history, as `check --out` does
+    #[command(hide = true)]
     Report {
         /// History file; node events and messages in the same directory are read too.
         history: PathBuf,
@@ -49,7 +51,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         input: Input,
     },
-    /// Convert a history to JSON Lines or EDN.
+    /// Convert a history, as `check --out` does
+    #[command(hide = true)]
     Convert {
         /// History file; `-` reads stdin.
         history: PathBuf,
@@ -60,90 +63,107 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FORMAT")]
         to: Option<format::Output>,
     },
-    /// Explain a check, an anomaly, a model or a workload.
-    Explain {
-        /// Name to explain [default: list all checks].
-        name: Option<String>,
-    },
 }
 
 /// How a history is read and checked.
 #[derive(Args)]
 pub(crate) struct Input {
-    /// Check against this model [default: inferred from the operations].
+    /// Check against this model [default: inferred from the operations]
     #[arg(short, long)]
     model: Option<ModelName>,
-    /// Check transactions at this isolation level [default: strict-serializable].
+    /// Check transactions at this isolation level [default: strict-serializable]
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Consistency>,
-    /// Check only this register guarantee; may be repeated.
+    /// Run only this check of registers; may be repeated
     ///
-    /// With node events, the default is all guarantees. Without them it is linearizability if
-    /// --model is given, and otherwise the guarantees that need only the history.
-    #[arg(long, value_name = "NAME")]
+    /// With node events, the default is all of them. Without events, it is `linearizable` if
+    /// --model is given, and otherwise all checks that need only the history.
+    #[arg(long = "check", alias = "guarantee", value_name = "NAME")]
     guarantee: Vec<Guarantee>,
-    /// Read node events from this file [default: events.jsonl next to the history].
+    /// Read node events from this file [default: events.jsonl next to the history]
     #[arg(long, value_name = "FILE")]
     pub(crate) events: Option<PathBuf>,
+    /// Set a parameter of the model, such as initial=0; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parameter, long_help = PARAMETERS)]
+    set: Vec<Parameter>,
 
-    /// Set the meaning of a read of nil [default: depends on the format].
-    #[arg(long, value_name = "MEANING", help_heading = "Reading")]
+    // The parameters, as the flags of version 0.4. `with_parameters` fills them in from `--set`.
+    #[arg(long, hide = true)]
     nil_read: Option<NilRead>,
-    /// Set the meaning of a failed cas [default: depends on the format].
-    #[arg(long, value_name = "MEANING", help_heading = "Reading")]
+    #[arg(long, hide = true)]
     failed_cas: Option<FailedCas>,
-    /// Set whether values are [key, value] pairs [default: inferred from the reads].
-    #[arg(long, help_heading = "Reading")]
+    #[arg(long, hide = true)]
     keys: Option<Keys>,
-    /// Set the initial value of registers, also in transactions [default: none].
-    #[arg(
-        long,
-        value_name = "VALUE",
-        value_parser = json,
-        allow_negative_numbers = true,
-        help_heading = "Reading"
-    )]
+    #[arg(long, hide = true, value_parser = json, allow_negative_numbers = true)]
     initial: Option<Value>,
-
-    /// Count stale elements of a set as a violation.
-    #[arg(long, help_heading = "Sets and banks")]
+    #[arg(long, hide = true)]
     forbid_stale: bool,
-    /// Expect a bank's balances to add up to this total [default: that of the first read].
-    #[arg(
-        long,
-        value_name = "SUM",
-        allow_negative_numbers = true,
-        help_heading = "Sets and banks"
-    )]
+    #[arg(long, hide = true, allow_negative_numbers = true)]
     total: Option<i64>,
-    /// Allow negative balances.
-    #[arg(long, help_heading = "Sets and banks")]
+    #[arg(long, hide = true)]
     allow_negative: bool,
-    /// Count duplicated elements of a queue as a violation.
-    #[arg(long, help_heading = "Queues")]
+    #[arg(long, hide = true)]
     forbid_duplicates: bool,
 
-    /// Give up a history with `unknown` after this time, such as 500ms, 30s or 10m.
-    #[arg(
-        long,
-        value_name = "TIME",
-        value_parser = duration,
-        default_value = "60s",
-        help_heading = "Limits"
-    )]
+    /// Give up on a history after this time, with the verdict `unknown`
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s")]
     time_limit: Duration,
-    /// Give up with `unknown` if the program needs more memory, such as 200MB or 8GiB.
-    #[arg(
-        long,
-        value_name = "SIZE",
-        value_parser = size,
-        default_value = "4GiB",
-        help_heading = "Limits"
-    )]
+    /// Give up if the program needs more memory, such as 200MB or 8GiB
+    #[arg(long, value_name = "SIZE", value_parser = size, default_value = "4GiB")]
     memory_limit: ByteSize,
-    /// Search this many keys in parallel [default: the number of cores].
-    #[arg(long, value_name = "N", help_heading = "Limits")]
+    /// Search up to N keys in parallel [default: one per core]
+    #[arg(short = 'j', long = "jobs", alias = "threads", value_name = "N")]
     threads: Option<NonZero<usize>>,
+}
+
+const PARAMETERS: &str = "\
+Set a parameter of the model; may be repeated
+
+nil_read=absent|any: whether a read of nil found no value, or matches any
+failed_cas=did-not-happen|mismatch: what a failed cas means
+keys=independent|none: whether each value is a pair of key and value
+initial=VALUE: the value with which registers start
+forbid_stale=true: stale elements of a set are a violation
+forbid_duplicates=true: duplicated elements of a queue are a violation
+total=SUM: the sum of a bank's balances, by default that of the first read
+allow_negative=true: balances may be negative";
+
+/// A value of `--set`.
+#[derive(Clone)]
+enum Parameter {
+    NilRead(NilRead),
+    FailedCas(FailedCas),
+    Keys(Keys),
+    Initial(Value),
+    ForbidStale(bool),
+    ForbidDuplicates(bool),
+    Total(i64),
+    AllowNegative(bool),
+}
+
+fn parameter(text: &str) -> Result<Parameter, String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as initial=0")?;
+    let boolean = || value.parse().map_err(|_| "expected true or false");
+
+    Ok(match name.replace('-', "_").as_str() {
+        "nil_read" => Parameter::NilRead(choice(value)?),
+        "failed_cas" => Parameter::FailedCas(choice(value)?),
+        "keys" => Parameter::Keys(choice(value)?),
+        "initial" => Parameter::Initial(json(value)?),
+        "forbid_stale" => Parameter::ForbidStale(boolean()?),
+        "forbid_duplicates" => Parameter::ForbidDuplicates(boolean()?),
+        "total" => Parameter::Total(value.parse().map_err(|_| "expected an integer")?),
+        "allow_negative" => Parameter::AllowNegative(boolean()?),
+        _ => {
+            let known = PARAMETERS.lines().filter_map(|line| Some(line.split_once('=')?.0));
+            return Err(format!("the parameters are {}", choices(name, known)));
+        }
+    })
+}
+
+fn choice<T: ValueEnum>(text: &str) -> Result<T, String> {
+    let names = T::value_variants().iter().filter_map(|value| name_of(Some(value.clone())));
+    T::from_str(text, false).map_err(|_| format!("the values are {}", choices(text, names)))
 }
 
 /// Format of a report.
@@ -158,6 +178,23 @@ pub(crate) enum Format {
 }
 
 impl Input {
+    /// Applies the values of `--set`.
+    pub(crate) fn with_parameters(mut self) -> Self {
+        for parameter in std::mem::take(&mut self.set) {
+            match parameter {
+                Parameter::NilRead(meaning) => self.nil_read = Some(meaning),
+                Parameter::FailedCas(meaning) => self.failed_cas = Some(meaning),
+                Parameter::Keys(keys) => self.keys = Some(keys),
+                Parameter::Initial(value) => self.initial = Some(value),
+                Parameter::ForbidStale(is_set) => self.forbid_stale = is_set,
+                Parameter::ForbidDuplicates(is_set) => self.forbid_duplicates = is_set,
+                Parameter::Total(total) => self.total = Some(total),
+                Parameter::AllowNegative(is_set) => self.allow_negative = is_set,
+            }
+        }
+        self
+    }
+
     pub(crate) fn reading(&self) -> Reading {
         let initial = self.initial.clone().unwrap_or_default();
         Reading { nil_read: self.nil_read, failed_cas: self.failed_cas, keys: self.keys, initial }
@@ -181,29 +218,44 @@ impl Input {
         }
     }
 
-    /// The flags that were given, and can change a verdict.
+    /// The words of the flags that were given, and can change a verdict.
     pub(crate) fn flags(&self) -> Vec<String> {
         let flags = [
-            flag("model", self.model),
-            flag("consistency", self.consistency),
-            flag("nil-read", self.nil_read),
-            flag("failed-cas", self.failed_cas),
-            flag("keys", self.keys),
-            self.initial.as_ref().map(|value| format!("--initial={value}")),
-            self.total.map(|total| format!("--total={total}")),
+            name_of(self.model).map(|model| format!("--model={model}")),
+            name_of(self.consistency).map(|level| format!("--consistency={level}")),
             self.events.as_ref().map(|path| format!("--events={}", path.display())),
-            self.forbid_stale.then(|| "--forbid-stale".to_owned()),
-            self.forbid_duplicates.then(|| "--forbid-duplicates".to_owned()),
-            self.allow_negative.then(|| "--allow-negative".to_owned()),
         ];
-        let guarantees = self.guarantee.iter().map(|guarantee| format!("--guarantee={guarantee}"));
-        flags.into_iter().flatten().chain(guarantees).collect()
+        let checks = self.guarantee.iter().map(|check| format!("--check={check}"));
+
+        let if_set = |is_set: bool| is_set.then(|| "true".to_owned());
+        let parameters = set_flags([
+            ("nil_read", name_of(self.nil_read)),
+            ("failed_cas", name_of(self.failed_cas)),
+            ("keys", name_of(self.keys)),
+            ("initial", self.initial.as_ref().map(Value::to_string)),
+            ("total", self.total.map(|total| total.to_string())),
+            ("forbid_stale", if_set(self.forbid_stale)),
+            ("forbid_duplicates", if_set(self.forbid_duplicates)),
+            ("allow_negative", if_set(self.allow_negative)),
+        ]);
+        flags.into_iter().flatten().chain(checks).chain(parameters).collect()
     }
 }
 
-/// A flag with its value, if it has one.
-pub(crate) fn flag(name: &str, value: Option<impl ValueEnum>) -> Option<String> {
-    Some(format!("--{name}={}", value?.to_possible_value()?.get_name()))
+/// The name of a value on the command line.
+pub(crate) fn name_of(value: Option<impl ValueEnum>) -> Option<String> {
+    Some(value?.to_possible_value()?.get_name().to_owned())
+}
+
+/// The words that set those parameters which have a value.
+pub(crate) fn set_flags<const N: usize>(parameters: [(&str, Option<String>); N]) -> Vec<String> {
+    let mut words = Vec::new();
+    for (name, value) in parameters {
+        if let Some(value) = value {
+            words.extend(["--set".to_owned(), format!("{name}={value}")]);
+        }
+    }
+    words
 }
 
 /// Parses a value in JSON, or a keyword of EDN.

@@ -1,16 +1,13 @@
-//! The output of `check` and `explain`, as text and as JSON.
+//! The output of `check`, as text and as JSON.
 
 use std::borrow::Cow;
 
-use anyhow::Context as _;
 use checker::{
     Analysis, History, NodeEvent,
     analysis::NamedVerdict,
-    registry::Entry,
     text::{counted, printable},
 };
 use serde::Serialize;
-use testbed::workload::check;
 
 /// Maximum number of further anomalies that are printed with their evidence.
 const OTHER_ANOMALIES_MAX: usize = 2;
@@ -32,7 +29,7 @@ pub(crate) fn text(
     lines.extend(strictness_note(analysis));
     if names_unchecked && !analysis.not_checked.is_empty() {
         let names: Vec<&str> = analysis.not_checked.iter().map(|check| check.name()).collect();
-        lines.push(format!("not checked: {}; select them with --guarantee", names.join(", ")));
+        lines.push(format!("not checked: {}; select them with --check", names.join(", ")));
     }
     lines.join("\n") + "\n"
 }
@@ -134,21 +131,4 @@ fn json_line(output: &impl Serialize) -> String {
         }
     }
     safe + "\n"
-}
-
-/// One line for each check.
-pub(crate) fn summaries() -> String {
-    let line = |entry: &Entry| format!("{:<24} {}\n", entry.name, entry.summary);
-    let lines: String = check::explanations().map(line).collect();
-    format!(
-        "{lines}\nFor more: splitbrain explain NAME\nIt also knows anomalies such as G-single, \
-         models and workloads.\n"
-    )
-}
-
-pub(crate) fn explanation(name: &str) -> anyhow::Result<String> {
-    let text = check::explain(name).with_context(|| {
-        format!("unknown name \"{name}\"; `splitbrain explain` lists the checks")
-    })?;
-    Ok(text + "\n")
 }

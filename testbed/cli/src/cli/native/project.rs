@@ -53,8 +53,8 @@ pub(in crate::cli) struct ScoreFlags {
     /// Score only these parts
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     part: Vec<String>,
-    /// Start at seed N; a grader uses other seeds
-    #[arg(long, value_name = "N", default_value_t = 1)]
+    /// Begin with this seed; a grader uses other seeds
+    #[arg(long = "seed", alias = "first-seed", value_name = "N", default_value_t = 1)]
     first_seed: u64,
     /// Spend at most this long shrinking the first failing run
     #[arg(
@@ -163,7 +163,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     if let Some(run) = parts.iter_mut().find_map(|part| part.run.take()) {
         let reporter = Reporter { sut: &sut, backend: &scorer.backend, allowance, out: &out };
         let (text, page) = reporter.smallest(run, flags.shrink_for)?;
-        print(&format!("\n{text}    page: {}\n", page.display()));
+        print(&format!("\n{text}    report: {}\n", page.display()));
         if manifest.needs_build() {
             let build = format!("splitbrain project build {}", stage.number);
             print(&format!("    to replay it with changed code, first run: {build}\n"));

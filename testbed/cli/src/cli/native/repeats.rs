@@ -21,7 +21,7 @@ use testbed::run::runner::{check_not_aborted, run_plan};
 
 use crate::cli::backend::Inspection;
 use crate::cli::backend::programs::in_virtual_time;
-use crate::cli::seeds::Seeds;
+use crate::cli::seeds::{SeedFlags, Seeds};
 use crate::cli::selection::{MemoryLimit, OutputFlags, Selection};
 use crate::cli::{print, runs_dir};
 
@@ -31,12 +31,8 @@ pub(in crate::cli) struct Flags {
     /// Built-in scenario name or scenario file
     #[arg(value_name = "NAME|FILE", default_value = "random")]
     scenario: String,
-    /// Run the seeds A..B, both ends included [default: the one in the file, or 1..4]
-    #[arg(long, value_name = "A..B")]
-    seeds: Option<Seeds>,
-    /// Run a single seed
-    #[arg(long, value_name = "N", conflicts_with = "seeds")]
-    seed: Option<u64>,
+    #[command(flatten)]
+    seeds: SeedFlags,
     /// Run up to N seeds in parallel [default: one per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
@@ -59,7 +55,8 @@ enum Pair {
 }
 
 /// Compares the runs of each seed, up to the first seed that does not repeat.
-pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
+pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
+    let flags = &Flags { selection: flags.selection.or_found_here(None)?, ..flags };
     let selected = flags.selection.system(None, &OutputFlags::default())?;
     let backend = in_virtual_time(&flags.selection, &Inspection::default())?;
     let file = selected.find_one(&flags.scenario)?;
@@ -68,9 +65,9 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     let scenario = &file.scenario;
     let label = scenario.label();
 
-    let single = flags.seed.or(scenario.seed).map(|seed| Seeds::counted(seed, 1));
+    let single = scenario.seed.map(|seed| Seeds::counted(seed, 1));
     let seeds: Vec<u64> =
-        flags.seeds.or(single).unwrap_or(Seeds::counted(1, SEEDS)).iter().collect();
+        flags.seeds.chosen().or(single).unwrap_or(Seeds::counted(1, SEEDS)).iter().collect();
     let all = counted(seeds.len(), "seed");
     eprintln!("{all} of {} on {label}, each run twice", scenario.id);
 

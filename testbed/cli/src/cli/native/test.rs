@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use checker::Consistency;
+use checker::text::quoted;
 use clap::Args;
 use search::draw::periodic;
 use testbed::error::Error;
@@ -18,35 +19,31 @@ use testbed::units::HumanDuration;
 use testbed::workload::WorkloadKind;
 
 use self::jepsen::JepsenFlags;
-use crate::cli::program::ProgramFlags;
+use crate::cli::program::{ProgramFlags, REAL_BACKEND};
 use crate::cli::run::{self, RunFlags};
-use crate::cli::seeds::{self, Seeds};
 use crate::cli::selection::Selection;
 
 /// Flags of `test`.
 #[derive(Debug, Args)]
 #[command(
     args_override_self = true,
-    mut_arg("bin", |flag| flag.required(true)),
-    mut_arg("seeds", |flag| {
-        flag.help("Run the seeds A..B, both ends included [default: one new seed]")
-    })
+    mut_arg("bin", |flag| flag.required_unless_present("system")),
+    mut_arg("seed", |flag| flag.help("Run this seed, or begin with it [default: a random one]")),
+    mut_arg("runs", |flag| flag.alias("test-count"))
 )]
 pub(in crate::cli) struct Flags {
-    /// Run this workload, or that of a file *.toml
+    /// Run this built-in workload or workload file
     #[arg(short, long, value_name = "NAME", default_value = "lin-kv")]
     workload: WorkloadKind,
-    /// Start N nodes, n0 and up [default: n1 to n5]
+    /// Start N nodes, whose names begin at n0
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     node_count: Option<u16>,
-    /// Run the test N times, with consecutive seeds
-    #[arg(
-        long,
-        value_name = "N",
-        conflicts_with = "seeds",
-        value_parser = clap::value_parser!(u32).range(1..=1_000_000)
-    )]
-    test_count: Option<u32>,
+    /// Run in virtual time, where a seed repeats the run, or in real time [default: virtual]
+    #[arg(long, value_name = "BACKEND", value_parser = ["virtual", REAL_BACKEND])]
+    backend: Option<String>,
+    /// Accepted in order to name the command that has it
+    #[arg(short, long, hide = true)]
+    system: Option<String>,
     /// Send requests for this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     time_limit: HumanDuration,
@@ -67,9 +64,9 @@ pub(in crate::cli) struct Flags {
         value_parser = ["constant", "uniform", "exponential"]
     )]
     latency_dist: String,
-    /// Inject these faults
-    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
-    nemesis: Vec<PeriodicFault>,
+    /// Inject these faults, such as partition,kill; Maelstrom calls this --nemesis
+    #[arg(long, alias = "nemesis", value_name = "FAULTS", value_delimiter = ',')]
+    faults: Vec<PeriodicFault>,
     /// Inject or heal a fault after this many seconds on average
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     nemesis_interval: HumanDuration,
@@ -96,27 +93,26 @@ pub(in crate::cli) struct Flags {
         long,
         value_name = "LEVELS",
         value_delimiter = ',',
-        default_value = "strict-serializable",
-        help_heading = "Checks"
+        default_value = "strict-serializable"
     )]
     consistency_models: Vec<Consistency>,
     /// Also fail on the checks that Maelstrom does not have
-    #[arg(long, help_heading = "Checks")]
+    #[arg(long)]
     strict: bool,
     /// Fail unless this fraction of the operations succeeds
-    #[arg(long, value_name = "total|0..1", value_parser = share, help_heading = "Checks")]
+    #[arg(long, value_name = "total|0..1", value_parser = share)]
     availability: Option<f64>,
     /// Fail if the servers send more than N messages per operation
-    #[arg(long, value_name = "N", help_heading = "Checks")]
+    #[arg(long, value_name = "N")]
     max_msgs_per_op: Option<f64>,
     /// Fail if the median stable latency of broadcast or g-set exceeds this
-    #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = "Checks")]
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
     max_median_latency: Option<HumanDuration>,
     /// Fail if any stable latency exceeds this
-    #[arg(long, value_name = "MS", value_parser = milliseconds, help_heading = "Checks")]
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
     max_latency: Option<HumanDuration>,
 
-    /// Pass these arguments to the program; write `--` before the first that begins with `-`
+    /// Arguments of the program; write `--` before the first that begins with `-`
     #[arg(value_name = "ARGUMENTS")]
     arguments: Vec<String>,
     #[command(flatten)]
@@ -179,6 +175,12 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
 }
 
 fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
+    if let Some(system) = &flags.system {
+        return Err(Error::Usage(format!(
+            "`test` takes only a node, with --bin; to test {system}, run `splitbrain soak -s {}`",
+            quoted(system)
+        )));
+    }
     let system = flags.program.system(&flags.arguments)?.expect("--bin is required");
 
     // A scenario alone may not name a workload file, so the printed commands must, too.
@@ -189,7 +191,7 @@ fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
     let tested = SystemUnderTest { workload: own_workload.clone(), ..SystemUnderTest::new(system) };
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?.scenario;
     text += &scenario::expectations(&flags, &scenario.checks().all())?;
-    if flags.nemesis.iter().any(|fault| !periodic::affects(*fault, &scenario)) {
+    if flags.faults.iter().any(|fault| !periodic::affects(*fault, &scenario)) {
         eprintln!("note: a single node has no links, so network faults have no effect");
     }
 
@@ -199,13 +201,9 @@ fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
     write_file(&path, &text)?;
 
     let mut run = flags.run;
-    if run.seed.is_none() && run.seeds.is_none() {
-        run.seed = Some(seeds::fresh() % 1_000_000); // Short enough to type.
-    }
-    if let Some(count) = flags.test_count {
-        run.seeds = run.seed.take().map(|first| Seeds::counted(first, count));
-    }
+    run.seeds = run.seeds.or_fresh();
 
-    let selection = Selection::of_program(flags.program, flags.arguments, own_workload);
+    let mut selection = Selection::of_program(flags.program, flags.arguments, own_workload);
+    selection.backend = flags.backend;
     run::run(None, &[path.display().to_string()], &run::Flags::of_test(run, selection))
 }

@@ -1,4 +1,4 @@
-//! `up`, `exec` and `down`: a cluster of real processes or containers for interactive use.
+//! `cluster`: real processes or containers for interactive use, with `up`, `exec` and `down`.
 //!
 //! `up` starts a keeper: another process of this program, which owns the cluster until it is told
 //! to end. The keeper prints the addresses of the cluster, then the line [`READY`], and nothing
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use hosts::error::unusable;
 use hosts::real::Docker;
 use hosts::real::layout::Layout;
@@ -36,6 +36,25 @@ const KEEPER: &str = "keeper.json";
 /// Timeout for a keeper to remove its cluster.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The subcommands of `cluster`.
+#[derive(Subcommand)]
+pub(in crate::cli) enum Cluster {
+    /// Start a cluster
+    Up(Box<UpFlags>),
+    /// Run a command or a shell in the network of that cluster
+    Exec(ExecFlags),
+    /// Remove all such clusters, and clean up after killed runs
+    Down,
+}
+
+pub(super) fn run(command: &Cluster) -> Result<ExitCode, Error> {
+    match command {
+        Cluster::Up(_) => up(),
+        Cluster::Exec(flags) => exec(flags),
+        Cluster::Down => down(),
+    }
+}
 
 /// Flags of `up`.
 #[derive(Clone, Debug, Args)]
@@ -85,7 +104,7 @@ fn terminate(process: u32) {
 }
 
 /// Starts a keeper and waits until its cluster is ready. Ctrl-C meanwhile removes the cluster.
-pub(super) fn up() -> Result<ExitCode, Error> {
+fn up() -> Result<ExitCode, Error> {
     let not_started = |error| {
         Error::Machine(format!("cannot start the cluster's background process: {error}").into())
     };
@@ -94,7 +113,7 @@ pub(super) fn up() -> Result<ExitCode, Error> {
 
     // The keeper gets the arguments that follow `up`.
     let mut command = Command::new(std::env::current_exe().map_err(not_started)?);
-    command.arg("keep").args(std::env::args_os().skip(2));
+    command.arg("keep").args(std::env::args_os().skip_while(|word| word != "up").skip(1));
     // The keeper outlives this program. It must not hold its pipes, or get a later Ctrl-C.
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut keeper = command.spawn().map_err(not_started)?;
@@ -118,7 +137,8 @@ pub(super) fn up() -> Result<ExitCode, Error> {
 }
 
 /// The keeper: starts the cluster, prints its addresses, and removes it at SIGTERM.
-pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
+pub(super) fn keep(flags: UpFlags) -> Result<ExitCode, Error> {
+    let flags = UpFlags { selection: flags.selection.or_found_here(None)?, ..flags };
     if flags.selection.program.bin.is_some() {
         return Err(Error::Usage(
             "the nodes of --bin have no address to connect to; use `test` or `run`".to_owned(),
@@ -160,10 +180,10 @@ pub(super) fn keep(flags: &UpFlags) -> Result<ExitCode, Error> {
             );
         }
         if has_namespace {
-            text += "It has its own network: `splitbrain exec COMMAND` runs a command there, and \
-                     `splitbrain exec` a shell.\n";
+            text += "It has its own network. `splitbrain cluster exec COMMAND` runs a command \
+                     there, or without one a shell.\n";
         }
-        print(&format!("{text}`splitbrain down` removes it.\n{READY}\n"));
+        print(&format!("{text}`splitbrain cluster down` removes it.\n{READY}\n"));
         Ok(())
     };
 
@@ -181,12 +201,12 @@ fn keepers() -> Result<Vec<(u8, Keeper)>, Error> {
 }
 
 /// Replaces this program by a command in the network of a cluster.
-pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
+fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
     let mut keepers = keepers()?;
     keepers.retain(|(number, _)| flags.cluster.is_none_or(|wanted| wanted == *number));
     if keepers.is_empty() {
         return Err(Error::Usage(
-            "there is no such cluster; start one with `splitbrain up`".to_owned(),
+            "there is no such cluster; start one with `splitbrain cluster up`".to_owned(),
         ));
     }
     if keepers.len() > 1 {
@@ -213,7 +233,7 @@ pub(super) fn exec(flags: &ExecFlags) -> Result<ExitCode, Error> {
 
 /// Removes every cluster that `up` has left running, and the remains of runs that were killed.
 /// Active runs are not affected.
-pub(super) fn down() -> Result<ExitCode, Error> {
+fn down() -> Result<ExitCode, Error> {
     let mut output = String::new();
     for (number, found) in Sandbox::all()? {
         output += &match found {

@@ -19,13 +19,13 @@ use crate::cli::progress::Progress;
 /// Flags of a bisection.
 #[derive(Debug, Args)]
 pub(super) struct BisectFlags {
-    /// Find the time at which the failure became inevitable, and save a page that shows it
+    /// Find the time at which the failure became inevitable
     ///
     /// Each fork replays the run up to some time, and draws other random numbers from then on. The
     /// share of the forks that fail rises where something happened that the failure needs.
     #[arg(
         long,
-        conflicts_with_all = ["around", "keep_data", "until", "pcap", "calls"]
+        conflicts_with_all = ["around", "keep", "keep_data", "until", "pcap", "calls"]
     )]
     pub(super) bisect: bool,
     /// Bisect with at most N forks, each of which costs as much as the run
@@ -40,9 +40,9 @@ pub(super) struct BisectFlags {
     /// Leave this out after a fork [default: as little as lets most forks pass at the start]
     #[arg(long, value_name = "PART", requires = "bisect")]
     without: Option<Omitted>,
-    /// Bisect the violation of this guarantee [default: the symptom of the finding or the run]
-    #[arg(long, requires = "bisect")]
-    guarantee: Option<String>,
+    /// Bisect the violation of this check [default: the failure of the finding or the run]
+    #[arg(long, alias = "guarantee", value_name = "NAME", requires = "bisect")]
+    check: Option<String>,
     /// Run up to N forks in parallel [default: one per core]
     #[arg(
         short,
@@ -101,7 +101,7 @@ impl BisectFlags {
         scenario: &Scenario,
         report: &SeedReport,
     ) -> Result<(Symptom, String), Error> {
-        let symptom = match &self.guarantee {
+        let symptom = match &self.check {
             Some(name) => {
                 let check = scenario.workload.kind.check(name);
                 let check = check.map_err(|error| Error::Usage(error.to_string()))?;
@@ -115,10 +115,10 @@ impl BisectFlags {
 
         let why = symptom.as_ref().and_then(|symptom| symptom.why(report));
         symptom.zip(why).ok_or_else(|| {
-            let wanted = self.guarantee.as_deref().unwrap_or("a guarantee");
+            let wanted = self.check.as_deref().unwrap_or("a check");
             Error::Usage(format!(
                 "nothing to bisect: seed {} does not violate {wanted}; replay it without --bisect \
-                 to see its verdicts, or find a seed that fails with `run --seeds` or `soak`",
+                 to see its verdicts, or find a seed that fails with `run --runs N` or `soak`",
                 report.seed
             ))
         })

@@ -40,13 +40,13 @@ impl Record {
             format!("{program} run {dir} {}", overrides(flags).line(&trust)).trim_end().to_owned()
         } else {
             let command = run_dir::command("run", scenario, seed);
-            command.replacen(&format!("--seed {seed}"), "--seeds 1..100", 1)
+            command.replacen(&format!("--seed {seed}"), "--runs 100", 1)
         };
 
         let is_whole = result.stopped_at.is_none();
         let comparison = if result.inputs.is_some() && lacks_its_record(scenario, seed) {
             let text = "The saved run cannot be compared with this one in virtual time. If it was \
-                        in real time, try it again with `run --real-time`.\n";
+                        in real time, try it again with `run --backend real`.\n";
             Some(Comparison { text: text.to_owned(), has_diverged: true })
         } else {
             recorded_file(finding, out, scenario, seed)

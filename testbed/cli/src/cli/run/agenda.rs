@@ -124,9 +124,7 @@ impl<'a> Agenda<'a> {
                 && (seeds.len() as u64) < templates.timeline_count()
             {
                 let count = templates.timeline_count();
-                eprintln!(
-                    "note: some test commands exclude each other; --seeds 1..{count} has all"
-                );
+                eprintln!("note: some test commands exclude each other; --runs {count} has all");
             }
         }
 
@@ -240,10 +238,10 @@ impl<'a> Agenda<'a> {
 
     /// The seeds that the flags name, or else the one in the file, or else the default.
     fn seeds(&self, file: &ScenarioFile) -> Vec<u64> {
-        match (self.flags.run.seed, self.flags.run.seeds, file.scenario.seed) {
-            (Some(seed), _, _) | (None, None, Some(seed)) => vec![seed],
-            (None, Some(seeds), _) => seeds.iter().collect(),
-            (None, None, None) => (1..=self.default_runs(file)).collect(),
+        match (self.flags.run.seeds.chosen(), file.scenario.seed) {
+            (Some(seeds), _) => seeds.iter().collect(),
+            (None, Some(seed)) => vec![seed],
+            (None, None) => (1..=self.default_runs(file)).collect(),
         }
     }
 

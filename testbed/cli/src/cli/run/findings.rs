@@ -11,6 +11,7 @@ use search::fit;
 use search::pool;
 use search::regression::{FailedRun, Regression};
 use testbed::error::Error;
+use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
@@ -18,6 +19,7 @@ use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
 use testbed::run::stacks;
 use testbed::run::subject::Subject;
+use testbed::spec::scenario::Scenario;
 
 use super::Flags;
 use crate::cli::backend::backends;
@@ -28,9 +30,9 @@ use crate::cli::{Host, print};
 
 /// Tests all findings in the named directories. One that cannot be used does not stop the others.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    if flags.matrix || flags.keep_data || flags.run.keep_all {
-        let why = "--matrix, --keep-data and --keep-all do not apply to findings; remove the \
-                   flag, and look into a run with `replay`";
+    if flags.matrix || flags.run.keep_data || flags.run.keep_all {
+        let why = "--matrix and --keep do not apply to findings; remove the flag, and look into a \
+                   run with `replay`";
         return Err(Error::Usage(why.to_owned()));
     }
 
@@ -50,7 +52,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
     let mut cases = Vec::new();
     for (dir, test) in tests {
         let (case, row) = match test.and_then(|test| test.run(flags, Some(&out))) {
-            Ok((case, row)) => {
+            Ok(Tested { case, row, .. }) => {
                 print(&case.to_string());
                 (case, row)
             }
@@ -84,10 +86,34 @@ pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error
                 format!("{} was found in real time; test it with `splitbrain run`", dir.display());
             return Err(Error::Usage(why));
         }
-        let (case, _) = test.run(flags, flags.run.out.as_deref())?;
-        cases.push(case);
+        cases.push(test.run(flags, flags.run.out.as_deref())?.case);
     }
     Ok(Report::of_cases(cases))
+}
+
+/// Tests a finding of an earlier soak, and prints the result. Returns it if the finding still
+/// fails. `allows` tells whether the soak could draw the faults of a scenario today.
+///
+/// Any other result is left to the search that follows, which has the last word.
+pub(in crate::cli) fn retest(
+    dir: &Path,
+    flags: &Flags,
+    out: &Path,
+    allows: impl Fn(&Scenario) -> bool,
+) -> Result<Option<Case>, Error> {
+    let test = FindingTest::open(None, &dir.to_string_lossy(), dir, flags)?;
+    for file in [test.saved.recorded_file(), &test.saved.manifest.test.file] {
+        if !allows(&test.saved.scenario(&test.selected.sut, file)?) {
+            return Ok(None);
+        }
+    }
+
+    let Tested { case, breaks_promise, .. } = test.run(flags, Some(out))?;
+    if case.outcome() == Some(Outcome::Fail) && !breaks_promise {
+        return Ok(None); // It is a known failure by now.
+    }
+    print(&format!("{case}\n"));
+    Ok(breaks_promise.then_some(case))
 }
 
 /// Whether the arguments name findings, and not scenarios.
@@ -123,6 +149,15 @@ struct FindingTest {
     backend: Box<dyn Backend>,
 }
 
+/// The result of a [`FindingTest`].
+struct Tested {
+    case: Case,
+    /// Its entry in the index.
+    row: Row,
+    /// Whether a run has a failure that would also count without the finding.
+    breaks_promise: bool,
+}
+
 impl FindingTest {
     fn open(host: Host, argument: &str, dir: &Path, flags: &Flags) -> Result<Self, Error> {
         let saved = SavedFinding::open(dir)?;
@@ -137,8 +172,8 @@ impl FindingTest {
         })
     }
 
-    /// Runs the test, and saves a run that fails in `out`. The row is its entry in the index.
-    fn run(self, flags: &Flags, out: Option<&Path>) -> Result<(Case, Row), Error> {
+    /// Runs the test, and saves a run that fails in `out`.
+    fn run(self, flags: &Flags, out: Option<&Path>) -> Result<Tested, Error> {
         let Self { saved, selected, wants_original, backend } = self;
         let backend = &*backend;
 
@@ -162,13 +197,12 @@ impl FindingTest {
             progress.show(format!("{} runs of {}", progress.bar.position(), saved.dir.display()));
         };
 
-        let range = flags.run.seeds.map(|seeds| seeds.iter().collect());
         let regression = Regression {
             backend,
             manifest: &saved.manifest,
             recorded: recorded.into_iter().map(read).collect::<Result<_, _>>()?,
             scenario: read(&saved.manifest.test.file)?,
-            seeds: range.or(flags.run.seed.map(|seed| vec![seed])),
+            seeds: flags.run.seeds.chosen().map(|seeds| seeds.iter().collect()),
             jobs: pool::jobs(backend, flags.run.jobs),
             progress: &count_run,
         };
@@ -193,7 +227,11 @@ impl FindingTest {
             row.dir = run_dir::of_batch(&failure.scenario);
             row.pages.push(failure.report.seed);
         }
-        Ok((case, row))
+
+        let breaks_promise = result.failure.is_some_and(|failure| {
+            Judge::of(&failure.scenario).run(&failure.report).outcome == Outcome::Fail
+        });
+        Ok(Tested { case, row, breaks_promise })
     }
 }
 
@@ -206,7 +244,7 @@ fn save(backend: &dyn Backend, failure: &FailedRun, out: &Path) -> Result<Vec<St
     run_dir::ask_for_leaders(backend, &dir, scenario, report.seed)?;
 
     let page = run_dir::write_page(out, scenario, report.seed)?;
-    let mut lines = vec![format!("page: {}", page.display())];
+    let mut lines = vec![format!("report: {}", page.display())];
     lines.extend(repeats.then(|| format!("replay: {}", again.command(scenario, report.seed))));
     lines.extend(report.divergence.iter().map(|how| format!("no replay: a second run {how}")));
     lines.extend(result.stacks.iter().flat_map(|taken| stacks::directions(taken, &dir)));

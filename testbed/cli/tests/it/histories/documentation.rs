@@ -5,7 +5,10 @@ use std::{fmt::Write, fs, path::Path, process::Command};
 
 use checker::{Analysis, Guarantee, History, Options};
 
-const PAGES: [&str; 3] = ["docs/checker.md", "docs/guarantees.md", "docs/anomalies.md"];
+const PAGES: [&str; 2] = ["docs/store/guarantees.md", "docs/testbed/anomalies.md"];
+
+/// The beginnings of the lines that the pages leave out, since they are alike in all examples.
+const LEFT_OUT: [&str; 4] = ["checker/testdata/", "model: ", "reading: ", "ruled out, "];
 
 /// The page with the present output after each command.
 fn with_outputs(page: &str, root: &Path) -> String {
@@ -26,7 +29,9 @@ fn with_outputs(page: &str, root: &Path) -> String {
                 .output()
                 .unwrap();
             assert!(output.stderr.is_empty(), "{line}: {output:?}");
-            fresh += &String::from_utf8(output.stdout).unwrap();
+            let output = String::from_utf8(output.stdout).unwrap();
+            let is_shown = |line: &&str| !LEFT_OUT.iter().any(|start| line.starts_with(start));
+            fresh.extend(output.split_inclusive('\n').filter(is_shown));
             is_output = true;
         }
     }

@@ -58,13 +58,13 @@ fn flags_change_the_reading_and_the_output_names_it() {
     ]);
 
     for (history, flags, expected, said) in [
-        (&nil, &[][..], 1, "--nil-read absent"),
-        (&nil, &["--nil-read", "any"], 3, "--nil-read any"),
-        (&cas, &[], 3, "--failed-cas did-not-happen"),
-        (&cas, &["--failed-cas", "mismatch"], 1, "--failed-cas mismatch"),
+        (&nil, &[][..], 1, "--set nil_read=absent"),
+        (&nil, &["--set", "nil_read=any"], 3, "--set nil_read=any"),
+        (&cas, &[], 3, "--set failed_cas=did-not-happen"),
+        (&cas, &["--failed-cas", "mismatch"], 1, "--set failed_cas=mismatch"),
         (&zero, &[], 1, "model: register, inferred"),
-        (&zero, &["--initial", "0"], 0, "holds"),
-        (&pairs, &["--keys", "independent"], 0, "--keys independent"),
+        (&zero, &["--set", "initial=0"], 0, "holds"),
+        (&pairs, &["--keys", "independent"], 0, "--set keys=independent"),
         (&pairs, &["--keys", "none"], 1, "violated"),
     ] {
         let output = check(history, flags);
@@ -88,7 +88,8 @@ fn converted_histories_keep_their_verdicts_with_the_flags_that_convert_names() {
                 name.ends_with("edn")
             );
 
-            let flags = note.split_whitespace().filter(|word| word.starts_with("--"));
+            let flags =
+                note.split_whitespace().filter(|word| *word == "--set" || word.contains('='));
             let output =
                 checker(&["check", &converted].into_iter().chain(flags).collect::<Vec<_>>());
             let words = ["holds", "violated", "", "unknown"];

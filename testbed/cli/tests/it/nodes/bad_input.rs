@@ -59,7 +59,7 @@ fn misbehaviour_gets_one_message_in_virtual_time() {
         ("deadlock", 1, &["at 0.", "deadlock"]),
         ("segfault", 1, &["at 0.", "SIGSEGV"]),
         ("fork-bomb", 1, &["at 0.", "more than 200 processes"]),
-        ("socket", 2, &["at 0.", "opens a socket", "--real-time"]),
+        ("socket", 2, &["at 0.", "opens a socket", "--backend real"]),
     ];
     let cheap = WAYS.into_iter().filter(|way| !is_costly(way));
     try_ways(&Vec::from_iter(cheap.chain(further)), "--seed 1");
@@ -82,7 +82,7 @@ fn much_stderr_is_cut() {
     let ended =
         site.line("test -w echo --node-count 1 --time-limit 2 --rate 20 --bin ./bad.py chatters");
     ended.assert(0, &[]);
-    let log = site.path(ended.after("page: ")).with_file_name("logs/n0.log");
+    let log = site.path(ended.after("report: ")).with_file_name("logs/n0.log");
     assert!((1 << 20..40 << 20).contains(&log.metadata().unwrap().len()));
 }
 

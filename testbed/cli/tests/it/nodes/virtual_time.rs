@@ -91,8 +91,8 @@ fn replay_stops_at_a_time_and_keeps_the_files_of_the_nodes() {
 #[ignore = "needs virtual time"]
 fn unsupported_call_names_the_flag_with_which_it_works() {
     let site = site();
-    site.line(&format!("{ECHO} --bin ./bad.py socket")).assert(2, &["socket", "--real-time"]);
-    site.line(&format!("{ECHO} --real-time --bin ./bad.py socket")).assert(0, &[]);
+    site.line(&format!("{ECHO} --bin ./bad.py socket")).assert(2, &["socket", "--backend real"]);
+    site.line(&format!("{ECHO} --backend real --bin ./bad.py socket")).assert(0, &[]);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn clocks(site: &Site, faults: &str) -> Vec<ClockReading> {
         let ahead = event["value"][1].as_f64()? - time;
         Some(ClockReading { node: event["node"].as_u64()?, time, ahead })
     };
-    let history = site.path(ended.after("page: ")).with_file_name("history.jsonl");
+    let history = site.path(ended.after("report: ")).with_file_name("history.jsonl");
     std::fs::read_to_string(history).unwrap().lines().filter_map(reading).collect()
 }
 

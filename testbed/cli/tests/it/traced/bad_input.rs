@@ -23,7 +23,7 @@ fn site(script: &str) -> Site {
 
 fn is_refused(script: &str, reason: &str) -> Ended {
     let ended = site(script).run(&RUN);
-    ended.assert(2, &["after 2.", "of virtual time, n2 ", "--real-time"]);
+    ended.assert(2, &["after 2.", "of virtual time, n2 ", "--backend real"]);
     assert_eq!(ended.text.matches(reason).count(), 1, "{ended:?}");
     ended
 }

@@ -179,7 +179,7 @@ fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
     let runs = matrix.rows.iter().map(|row| row.seeds).sum();
     let count = |kind| matrix.rows.iter().filter(|row| Kind::of(row) == kind).count();
     let parts = [
-        (Kind::Holds, "all checked guarantees hold"),
+        (Kind::Holds, "all checks hold"),
         (Kind::Violated, "violates only what is known"),
         (Kind::Unknown, "too little was tested"),
         (Kind::LeftOut, "left out"),
@@ -196,7 +196,7 @@ fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
                 }
             }
             p {
-                input #words type="search" placeholder="Scenario or guarantee"
+                input #words type="search" placeholder="Scenario or check"
                     aria-label="Filter by words";
                 " "
                 select #kind aria-label="Filter by result" {

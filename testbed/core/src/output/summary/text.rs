@@ -97,7 +97,7 @@ impl BatchSummary {
             .map(|tally| tally.guarantee)
             .collect();
         if holding.len() > NAMED_MAX {
-            lines.push(format!("holds: {} guarantees", holding.len()));
+            lines.push(format!("holds: {} checks", holding.len()));
         } else if !holding.is_empty() {
             lines.push(format!("holds: {}", listed(holding)));
         }

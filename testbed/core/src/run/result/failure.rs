@@ -385,7 +385,7 @@ impl Failure {
         name.to_owned()
     }
 
-    /// What went wrong, without the label "vacuous" that `Display` adds to some failures.
+    /// What went wrong, without the label that `Display` adds to some failures.
     pub fn reason(&self) -> String {
         match self {
             Self::Interrupted => "interrupted".to_owned(),
@@ -467,7 +467,7 @@ impl fmt::Display for Failure {
             | Self::NoDrawnFault { .. }
             | Self::CommandMissedFaults { .. }
             | Self::NothingTested { .. }
-            | Self::StepMissed { .. } => "vacuous: ",
+            | Self::StepMissed { .. } => "too little was tested: ",
             _ => "",
         };
         write!(f, "{label}{}", self.reason())

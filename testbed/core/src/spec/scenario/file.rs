@@ -39,10 +39,10 @@ pub(super) struct File {
     pub(super) nemesis: Option<Spanned<WrittenPeriodic>>,
     /// Upgrades one host after the other.
     pub(super) rolling: Option<Spanned<Rolling>>,
-    /// Failures that are counted, but fail no run, besides those of the system.
+    /// Failures that are counted, but fail no run. They are added to the system's.
     #[serde(default)]
     pub(super) known_failures: Vec<KnownFailure>,
-    /// The model of the disks; default that of the system.
+    /// The model of the disks; default the system's.
     pub(super) disk_model: Option<DiskModel>,
     /// What a power loss leaves of the unsynced changes.
     pub(super) crash_state: Option<CrashState>,
@@ -144,7 +144,7 @@ pub(super) struct WrittenPeriodic {
 #[cfg_attr(test, macro_rules_attribute::macro_rules_derive(crate::schema::Spanless))]
 #[serde(deny_unknown_fields)]
 pub(super) struct Workload {
-    /// A name or a file. Default: that of the system, or the first that the client can run.
+    /// A name or a file. Default: the system's, or the first that the client can run.
     pub(super) kind: Option<Spanned<String>>,
     /// Number of sessions; default 8.
     pub(super) clients: Option<Spanned<u32>>,
@@ -162,7 +162,7 @@ pub(super) struct Workload {
     pub(super) together: Option<Spanned<bool>>,
     /// Number of operations that each client performs in a row.
     pub(super) burst: Option<Spanned<u32>>,
-    /// Which values are written; default unique ones.
+    /// Which values are written: `unique` (the default), `edge` with 0, or `repeated`.
     pub(super) values: Option<Spanned<Values>>,
     /// Minimum size of each value; by default, most have a few bytes.
     pub(super) value_bytes: Option<Spanned<ByteSize>>,
@@ -187,8 +187,8 @@ pub(super) struct Workload {
     pub(super) timeout: Option<Spanned<HumanDuration>>,
     /// When a command must pass; by default after the recovery.
     pub(super) judge: Option<Spanned<Judged>>,
-    /// Minimum number of acknowledged operations. A run with fewer fails. Default: five eighths of
-    /// what the clients can do, at most 300, and 0 for a script.
+    /// Minimum number of acknowledged operations. A run with fewer is inconclusive. Default: five
+    /// eighths of what the clients can do, at most 300, and 0 for a script.
     pub(super) min_ok: Option<Spanned<u64>>,
     /// Time that eventually consistent nodes get before the final reads; default 10 s.
     pub(super) convergence: Option<Spanned<HumanDuration>>,

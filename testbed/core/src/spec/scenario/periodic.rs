@@ -46,17 +46,24 @@ impl WrittenPeriodic {
 }
 
 /// A type of recurring fault. Seeds depend on the order of the variants, so append new ones.
+///
+/// The listed names are those of `tolerates`. The hidden ones are parts of `partition` or
+/// `network`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum PeriodicFault {
     /// Cut off one node, a minority or half of the nodes, or leave only a ring
     Partition,
     /// Drop all messages from one node, or to it
+    #[value(hide = true)]
     OneWay,
     /// Drop a share of the messages
+    #[value(hide = true)]
     Loss,
     /// Deliver a share of the messages twice
+    #[value(hide = true)]
     Duplicate,
     /// Hold back a share of the messages, so that others overtake them
+    #[value(hide = true)]
     Reorder,
     /// Pause a node, and resume it later
     Pause,
@@ -67,19 +74,24 @@ pub enum PeriodicFault {
     /// Set the wall clock of a node forward or back, and let its clocks drift (virtual time)
     Clock,
     /// Cut the power of some nodes, or all, so that they lose unsynced data (virtual time)
-    #[value(alias = "power_loss")]
+    #[value(name = "power_loss", alias = "power-loss")]
     PowerLoss,
     /// Cut the power of a node in the middle of a write (virtual time)
+    #[value(name = "disk-torn-tail", alias = "torn-tail")]
     TornTail,
     /// Delay the syncs of a node (virtual time)
-    #[value(alias = "slow_disk")]
+    #[value(name = "slow_disk", alias = "slow-disk")]
     SlowDisk,
     /// Let a sync of a node fail, and restart the node later (virtual time)
+    #[value(name = "disk-failed-fsync", alias = "failed-fsync")]
     FailedFsync,
     /// Fill the disk of a node, and restart the node later
     DiskFull,
     /// Limit the bandwidth of the links
+    #[value(hide = true)]
     Bandwidth,
+    /// Drop, duplicate and reorder a share of the messages
+    Network,
     /// The system's action of this name, at one node
     #[value(skip)]
     Action(Name),
@@ -99,7 +111,9 @@ impl PeriodicFault {
     pub fn kind(self) -> FaultKind {
         match self {
             Self::Partition | Self::OneWay => FaultKind::Partition,
-            Self::Loss | Self::Duplicate | Self::Reorder | Self::Bandwidth => FaultKind::Network,
+            Self::Loss | Self::Duplicate | Self::Reorder | Self::Bandwidth | Self::Network => {
+                FaultKind::Network
+            }
             Self::Pause => FaultKind::Pause,
             Self::Kill => FaultKind::Kill,
             Self::Restart => FaultKind::Restart,

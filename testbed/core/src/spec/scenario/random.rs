@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::change::{ROLLBACK, UPGRADE};
-use super::{Dimension, DiskFault, FaultKind, Scenario, StepFault};
+use super::fault::lookup::is_tolerated;
+use super::{Dimension, DiskFault, FaultKind, Scenario, ScheduledFault, StepFault};
 use crate::name::Name;
 use crate::problem::{Problem, choices};
 use crate::spec::system::ArgumentKind;
@@ -74,11 +75,18 @@ impl Random {
         known.extend([UPGRADE, ROLLBACK].map(str::to_owned));
 
         if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
-            let allowed = choices(unknown, &known);
-            let message = format!("the fault \"{unknown}\" cannot be drawn; allowed: {allowed}");
+            let allowed = choices(if unknown == "crash" { "kill" } else { unknown }, &known);
+            let message = format!("\"{unknown}\" is not a random fault; these are: {allowed}");
             return Err(Problem::Invalid(message));
         }
         Ok(())
+    }
+
+    /// Whether a fault is among these [`Random::kinds`], or comes with one of them.
+    #[must_use]
+    pub fn includes(kinds: &[String], scheduled: &ScheduledFault) -> bool {
+        let listed = kinds.iter().map(|kind| toml::Spanned::new(0..0, kind.clone()));
+        is_tolerated(&scheduled.fault.name(), Some(&Vec::from_iter(listed)))
     }
 
     /// Names of these kinds in `tolerates`, where each disk fault has its own.

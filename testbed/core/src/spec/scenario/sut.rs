@@ -37,7 +37,7 @@ pub struct SystemUnderTest {
     pub hidden: Vec<PathBuf>,
     /// The directory of the runs, if it is not the default. A replay finds its recorded run there.
     pub runs: Option<PathBuf>,
-    /// With `--keep-data`: the directory of the runs, into which a backend copies the nodes' data.
+    /// With `--keep data`: the directory of the runs, into which a backend copies the nodes' data.
     pub keep_data_in: Option<PathBuf>,
 }
 

@@ -17,7 +17,7 @@ use crate::workload::{WorkloadKind, request_types};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Client {
-    /// A client of this program.
+    /// The name of a built-in client.
     pub builtin: Option<Builtin>,
     /// `HOST:PORT` for a built-in client. Default: the node, with the usual port.
     pub address: Option<Template>,
@@ -28,7 +28,9 @@ pub struct Client {
     /// The requests that it knows. Default: `read` and `write`, or all of a built-in client.
     #[serde(default, deserialize_with = "requests")]
     pub operations: Option<Vec<&'static str>>,
-    /// The nodes that must answer the final reads. Default: all, or with `[events]` the leader.
+    /// Who must answer the final reads: `all`, or only the `leader`. With `[events]`, the default
+    /// is
+    /// `leader`.
     pub serves: Option<Serves>,
     /// Whether a node may lack data for a while after healing. Default: yes, unless the system has
     /// `[events]`, or lists `linearizable` or `strict-serializable` among its promises.
@@ -47,7 +49,7 @@ pub struct Client {
     /// ZooKeeper: whether `sync` precedes each read.
     #[serde(default)]
     pub sync: bool,
-    /// Redis: the name of the primary, if `address` is that of a Sentinel.
+    /// Redis: the name of the primary, if `address` points to a Sentinel.
     pub sentinel: Option<String>,
     /// Redis: the number of replicas that `WAIT` must report after each write.
     #[serde(default)]
@@ -74,7 +76,7 @@ pub struct Client {
     /// HTTP: the request of each operation, as `WORKLOAD.OPERATION`.
     #[serde(default)]
     pub requests: OrderedTable<Routes>,
-    /// HTTP: requests that are sent once in a run, such as that for an account. All sessions get
+    /// HTTP: requests that are sent once in a run, such as to create an account. All sessions get
     /// the values that they save.
     #[serde(default)]
     pub setup: Vec<Route>,

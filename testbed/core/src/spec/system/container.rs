@@ -1,5 +1,5 @@
 //! `container` and `restart` of a kind or a service. Their fields mean what they do in Compose, and
-//! `docs/images.md` is the reference.
+//! `docs/testbed/compose.md` is the reference.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The tables of a system file: every field with its default. `docs/systems.md` is the reference.
+//! The tables of a system file: every field with its default. `docs/testbed/systems.md` is the
+//! reference.
 
 use std::collections::BTreeMap;
 
@@ -161,7 +162,7 @@ pub struct TriggerRule {
 pub struct ActionRule {
     /// Description in reports, with `{target}` or `{argument}`. Default: name and value.
     pub title: Option<Template>,
-    /// The value of the fault in a scenario.
+    /// What a scenario passes: `nodes` (the default), one `node`, or an `argument`.
     #[serde(default)]
     pub takes: ArgumentKind,
     /// The command.
@@ -222,7 +223,7 @@ pub struct Events {
     pub file: String,
     /// Its messages.
     pub messages: Option<String>,
-    /// The text of a heartbeat. The page leaves out those that arrive.
+    /// The text of a heartbeat. The report hides heartbeats that arrive.
     pub heartbeat: Option<String>,
 }
 

@@ -1,5 +1,5 @@
 //! The mapping of the HTTP client: `[client.requests]`, `statuses` and `headers` of a system file.
-//! `docs/http.md` is the reference.
+//! `docs/testbed/systems.md` is the reference.
 
 mod reply;
 mod saved;
@@ -49,7 +49,7 @@ pub struct Route {
     /// The path and the query for `method`.
     path: Option<Template>,
 
-    /// Headers, besides or in place of those of the client.
+    /// Headers. They are added to the client's, or replace them.
     #[serde(default)]
     pub headers: BTreeMap<String, Template>,
     /// A body of JSON. A string that is just one placeholder takes the type of its value.
@@ -64,7 +64,7 @@ pub struct Route {
     /// The parts of the reply that become placeholders of later requests, by their names.
     #[serde(default)]
     pub save: BTreeMap<String, Saved>,
-    /// What statuses mean. These come before those of the client.
+    /// What statuses mean. These entries override the client's.
     #[serde(default)]
     pub statuses: Statuses,
     /// A regular expression that a part of the body must match for the outcome `ok`.

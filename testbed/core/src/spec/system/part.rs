@@ -48,7 +48,7 @@ pub struct PartSection {
     pub image: Option<Template>,
     /// What they change in that image.
     pub(super) container: Option<ContainerSection>,
-    /// When a host whose process has exited by itself is started again. Default: as the file says.
+    /// Whether a process that exits is started again. Default: the top-level `restart`.
     pub restart: Option<Restart>,
     /// Whether it does some work and exits, as a migration does. It is ready once it has succeeded.
     #[serde(default)]

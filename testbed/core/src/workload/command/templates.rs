@@ -1,5 +1,5 @@
 //! Test templates as Antithesis defines them: directories of commands whose prefixes say when they
-//! run (`docs/templates.md`).
+//! run (`docs/testbed/your-tests.md`).
 //!
 //! Some commands exclude each other, so a directory has several timelines, and a run has one.
 

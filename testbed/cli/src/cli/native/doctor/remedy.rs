@@ -61,7 +61,7 @@ impl Machine {
         if self.os != "linux" {
             return vec![Remedy::new(
                 "Network faults need Linux, and virtual time needs Linux on x86-64. Use a virtual \
-                 machine, or the image that docs/install.md describes.",
+                 machine, or the image that docs/testbed/install.md describes.",
             )];
         }
         if fs::read(self.root.join("proc/self/uid_map")).is_ok_and(|map| map.is_empty()) {
@@ -106,7 +106,7 @@ impl Machine {
             remedies.push(Remedy::new(
                 "No setting of the kernel explains every failure. Unless its line above has a \
                  remedy, look for limits of a container's host, SELinux, a chroot, gVisor or an \
-                 emulated processor; see docs/doctor.md.",
+                 emulated processor; see docs/testbed/troubleshooting.md.",
             ));
         }
         remedies
@@ -140,7 +140,7 @@ impl Machine {
         if self.architecture != "x86_64" {
             return vec![Remedy::new(format!(
                 "Virtual time needs an x86-64 processor, and this one is {}. Emulating a container \
-                 does not help. Use another machine, or pass --real-time.",
+                 does not help. Use another machine, or pass --backend real.",
                 self.architecture
             ))];
         }
@@ -328,6 +328,6 @@ mod tests {
         assert_eq!(found[0].commands, ["docker run --device /dev/net/tun ..."]);
 
         let found = remedies("aarch64", &DOCKER, &[Feature::VirtualNodes, Feature::VirtualTime]);
-        assert!(found.len() == 1 && found[0].advice.contains("--real-time"), "{found:?}");
+        assert!(found.len() == 1 && found[0].advice.contains("--backend real"), "{found:?}");
     }
 }

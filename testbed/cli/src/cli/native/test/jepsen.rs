@@ -10,10 +10,9 @@ const DEFAULT_NODES: Nodes = Nodes { first: 1, count: 5 };
 
 /// The flags that name the nodes, and those without effect.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Flags of Jepsen")]
 pub(super) struct JepsenFlags {
-    /// Start these nodes, unless --node-count is given; may be repeated
-    #[arg(short, long, visible_alias = "node", value_name = "NAMES", value_delimiter = ',')]
+    /// Start N nodes, or the nodes in a list of names [default: 5]
+    #[arg(short, long, alias = "node", value_name = "N", value_delimiter = ',')]
     nodes: Vec<String>,
     /// Start the nodes that this file names, one on each line
     #[arg(long, value_name = "FILE")]
@@ -47,7 +46,26 @@ pub(super) struct Nodes {
 
 impl JepsenFlags {
     /// The nodes that the flags name. Names other than `n0` or `n1` and up are replaced.
-    pub(super) fn nodes(&self) -> Result<Nodes, Error> {
+    ///
+    /// `count` is the value of `--node-count`. As in Maelstrom, it overrides a list of names.
+    pub(super) fn nodes(&self, count: Option<u16>) -> Result<Nodes, Error> {
+        let is_number = |text: &str| text.trim().bytes().all(|byte| byte.is_ascii_digit());
+        if let [number] = &self.nodes[..]
+            && is_number(number)
+        {
+            let refuse = |why: &str| Err(Error::Usage(format!("--nodes {number} {why}")));
+            return match number.trim().parse() {
+                _ if count.is_some() || self.nodes_file.is_some() => {
+                    refuse("contradicts --node-count or --nodes-file; remove one")
+                }
+                Ok(count @ 1..) => Ok(Nodes { first: 1, count }),
+                _ => refuse("is out of range; write a number from 1 to 200"),
+            };
+        }
+        if let Some(count) = count {
+            return Ok(Nodes { first: 0, count });
+        }
+
         let listed = match &self.nodes_file {
             Some(path) => std::fs::read_to_string(path).map_err(|error| {
                 Error::Usage(format!("cannot read --nodes-file {}: {error}", path.display()))

@@ -14,10 +14,7 @@ use super::{Concurrency, Flags};
 
 /// The text of the file, without its [`expectations`].
 pub(super) fn text(flags: &Flags, client: &ClientCapabilities) -> Result<String, Error> {
-    let nodes = match flags.node_count {
-        Some(count) => Nodes { first: 0, count },
-        None => flags.jepsen.nodes()?,
-    };
+    let nodes = flags.jepsen.nodes(flags.node_count)?;
     let clients = match flags.concurrency {
         Concurrency::Total(count) => count,
         Concurrency::PerNode(count) => count.saturating_mul(nodes.count.into()),
@@ -25,8 +22,8 @@ pub(super) fn text(flags: &Flags, client: &ClientCapabilities) -> Result<String,
 
     let name = toml::Value::from(format!("the workload {}", flags.workload));
     let mut text = format!("name = {name}\n");
-    if !flags.nemesis.is_empty() {
-        let nemesis = Periodic { faults: flags.nemesis.clone(), interval: flags.nemesis_interval };
+    if !flags.faults.is_empty() {
+        let nemesis = Periodic { faults: flags.faults.clone(), interval: flags.nemesis_interval };
         text += &format!("{}\n", nemesis.to_toml());
     }
 

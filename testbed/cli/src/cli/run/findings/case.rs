@@ -104,10 +104,10 @@ fn remedy(manifest: &Manifest, result: &TestResult) -> String {
     } else if result.passes == 0 && !result.uncounted.is_empty() {
         "no seed could have shown the bug; remove the cause below, or soak the program".to_owned()
     } else if result.uncounted.is_empty() {
-        format!("{needed} seeds must pass; remove --seed or --seeds")
+        format!("{needed} seeds must pass; remove --seed and --runs")
     } else {
         format!(
-            "{needed} seeds must pass; run more with --seeds, or soak the program if these faults \
+            "{needed} seeds must pass; make more with --runs, or soak the program if these faults \
              no longer fit it"
         )
     }

@@ -34,7 +34,10 @@ pub(crate) fn fault_names() -> FaultNames {
 }
 
 /// Whether a system with this `tolerates`, or without one, claims to survive a fault.
-fn is_tolerated(fault: &str, listed: Option<&[toml::Spanned<String>]>) -> bool {
+pub(in crate::spec::scenario) fn is_tolerated(
+    fault: &str,
+    listed: Option<&[toml::Spanned<String>]>,
+) -> bool {
     let lists = |wanted: &str| listed.into_iter().flatten().any(|name| name.get_ref() == wanted);
     if lists(fault) {
         return true;

@@ -25,7 +25,7 @@ pub(crate) struct FaultFields {
     pub(crate) after: Option<Spanned<Count>>,
     /// The system call that it then waits for.
     pub(crate) point: Option<Spanned<Point>>,
-    /// Latest start. Without it, a fault that never fires fails the run.
+    /// Latest start. Without it, a fault that never fires makes the run inconclusive.
     pub(crate) start_by: Option<Spanned<HumanDuration>>,
     /// End: at this time, or never.
     pub(crate) until: Option<Spanned<Until>>,
