@@ -21,10 +21,6 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          - lint
-          - installed
-          - packages
-          - dockerfile
           - crates
           - testbed
           - applications
@@ -32,26 +28,17 @@ jobs:
           - disks
           - servers
           - gallery
-          - flaws
           - project
           - search
-          - kv-engines
-          - repeats
-          - pace
-          - places
           - suites
-          - random-etcd
-          - random-kv
           - simulated
-          - bugs-1
-          - bugs-2
-          - bugs-3
-          - bugs-4
+          - bugs
           - coverage
-          - model
           - labs
-          - grader
-          - soak
+          - lint
+          - installed
+          - packages
+          - dockerfile
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
@@ -65,7 +52,7 @@ jobs:
           DEBIAN_FRONTEND: noninteractive
         run: examples/servers/tried.py --packages all | xargs apt-get install -y --no-install-recommends
       - run: apt-get install -y libgdbm-dev golang-github-hashicorp-raft-dev
-        if: matrix.part == 'gallery' || matrix.part == 'places'
+        if: matrix.part == 'gallery' || matrix.part == 'images'
       - run: testbed/tracer/suites/compare.py --packages | xargs apt-get install -y
         if: matrix.part == 'suites'
       - run: rustup component add llvm-tools

@@ -65,7 +65,7 @@ impl<'h> Tally<'h> {
     ) -> Vec<Anomaly> {
         let mut anomalies = Vec::new();
         for &Kind { name, is_forbidden } in kinds {
-            debug_assert!(registry::explain(name).is_some(), "the registry explains {name}");
+            assert!(registry::explain(name).is_some(), "the registry explains {name}");
             let Some(AnomalyCount { count, mut why, operations }) = self.0.swap_remove(name) else {
                 continue;
             };

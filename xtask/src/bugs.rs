@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -16,26 +15,6 @@ use serde_json::Value;
 
 /// Maximum time in which the models find their bugs.
 const MODELS_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-
-/// One of several equal shares of the bugs.
-#[derive(Clone, Copy)]
-pub(crate) struct Share {
-    /// From 0.
-    index: usize,
-    count: usize,
-}
-
-impl FromStr for Share {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> anyhow::Result<Self> {
-        let (number, count) = text.split_once('/').context("expected K/N, such as 1/4")?;
-        let number: usize = number.parse()?;
-        let count = count.parse()?;
-        ensure!((1..=count).contains(&number), "K must be between 1 and N");
-        Ok(Self { index: number - 1, count })
-    }
-}
 
 /// Prints the name, the rule and the mistake of each bug.
 pub(crate) fn list(root: &Path) -> anyhow::Result<()> {
@@ -125,16 +104,14 @@ fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<String, String>)
     }
 }
 
-/// Searches for the named bugs, or for a share of all, and prints a table. A bug that its scenario
-/// does not find is searched with `seeds` seeds of the whole suite. The first share also has the
-/// searches of the models.
+/// Searches for the named bugs, or for all, and prints a table. A bug that its scenario does not
+/// find is searched with `seeds` seeds of the whole suite.
 ///
 /// # Errors
 /// Names the bugs that have a scenario and are not found. A patch that no longer applies is only
 /// reported.
-pub(crate) fn score(root: &Path, names: &[String], share: Share, seeds: u64) -> anyhow::Result<()> {
-    let mut bugs =
-        BTreeMap::from_iter(bugs::all(root)?.into_iter().skip(share.index).step_by(share.count));
+pub(crate) fn score(root: &Path, names: &[String], seeds: u64) -> anyhow::Result<()> {
+    let mut bugs = bugs::all(root)?;
     for name in names {
         ensure!(bugs.contains_key(name), "there is no bug `{name}`; `cargo xtask bug` lists them");
     }
@@ -180,7 +157,7 @@ pub(crate) fn score(root: &Path, names: &[String], share: Share, seeds: u64) -> 
         stale.len()
     );
 
-    if names.is_empty() && share.index == 0 {
+    if names.is_empty() {
         score_models(&programs)?;
     }
     ensure!(lost.is_empty(), "these bugs are no longer found: {}", lost.join(", "));

@@ -1,20 +1,22 @@
 //! What CI runs on each push.
 
-use std::process::{Command, ExitCode};
+use std::process::{ExitCode, Stdio};
 
+use anyhow::{Context, ensure};
 use clap::ValueEnum as _;
 use grader::files::root;
+use grader::programs::rendered;
+use serde_json::Value;
 
-use crate::rocksdb;
-use crate::steps::{cargo, simulated, step};
-use crate::test::{self, Part, Selection, Size, Stage, Times};
+use crate::steps::{cargo, simulated, step, timed};
+use crate::test::{self, Part, Selection, Size, Stage, Times, for_workspace};
 
 /// Runs these parts of CI, or all if there are none.
 pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
     let parts = if parts.is_empty() { Part::value_variants() } else { parts };
     let times = Times::new();
     if parts.contains(&Part::Lint) {
-        times.charge(Stage::Lint, || lint().and_then(|()| compile_alone()))?;
+        times.charge(Stage::Build, lint)?;
     }
 
     let selection =
@@ -22,28 +24,33 @@ pub(crate) fn run(parts: &[Part], may_skip: bool) -> anyhow::Result<ExitCode> {
     Ok(test::run(selection, times))
 }
 
-/// Checks the format and the lints. Cargo repeats only those that a change affects.
+/// Checks the format, and compiles every target with its lints. The tests then use that build.
 pub(crate) fn lint() -> anyhow::Result<()> {
     step("format", cargo(&["fmt", "--all", "--check"]))?;
 
-    let mut lints = for_workspace(&["clippy", "--all-targets"])?;
-    lints.args(["--", "-Dwarnings"]);
-    step("lints", lints)
+    let mut build = for_workspace(&["build", "--all-targets", "--message-format=json"])?;
+    timed("lints", || {
+        let output = build.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
+        let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+        let messages: Vec<Value> = messages.collect::<Result<_, _>>()?;
+
+        // Cargo repeats the warnings of a crate that it need not compile again.
+        let problems = rendered(&messages, "warning") + &rendered(&messages, "error");
+        ensure!(output.status.success() && problems.is_empty(), "the build has\n{problems}");
+        Ok(())
+    })
 }
 
-/// Compiles the test bed as `cargo splitbrain` does. In a build of the workspace, it could use a
-/// feature of a library that only another crate enables.
-fn compile_alone() -> anyhow::Result<()> {
-    step("the test bed alone", cargo(&["check", "-p", "splitbrain"]))
-}
-
-/// Runs the lints for which CI has no time, since each compiles the workspace once more.
+/// Runs the checks for which CI has no time, since each compiles the workspace once more.
 pub(crate) fn lint_rest() -> anyhow::Result<()> {
+    // In the workspace, it could use a feature of a library that only another crate enables.
+    let alone = step("the test bed alone", cargo(&["check", "-p", "splitbrain"]));
+
     let mut docs = for_workspace(&["doc", "--no-deps"])?;
     docs.env("RUSTDOCFLAGS", "-Dwarnings");
     let documented = step("docs", docs);
 
-    documented.and(lint_simulated())
+    alone.and(documented).and(lint_simulated())
 }
 
 /// Runs the lints of the code that only the simulated build compiles.
@@ -51,16 +58,6 @@ pub(crate) fn lint_simulated() -> anyhow::Result<()> {
     let mut lints = simulated(&root(), "clippy", &["--all-targets", "--no-deps"]);
     lints.args(["-p", "sim", "-p", "splitbrain", "--", "-Dwarnings"]);
     step("lints, simulated", lints)
-}
-
-/// A cargo command with the features of the tests, so the native libraries are built only once.
-pub(crate) fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
-    let mut command = cargo(arguments);
-    command.arg("--workspace");
-    if test::tools::is_there("RocksDB")? {
-        rocksdb::enable(&mut command);
-    }
-    Ok(command)
 }
 
 #[cfg(test)]

@@ -62,13 +62,13 @@ enum Task {
         #[arg(long)]
         no_skip: bool,
     },
-    /// Run what takes hours: repetitions, packages, all planted bugs, all labs, and a soak.
+    /// Run what takes hours: repetitions, packages, all planted bugs, and all labs.
     Nightly {
         /// Run only these parts [default: all].
         #[arg(value_parser = nightly::names())]
         parts: Vec<String>,
     },
-    /// Check the API documentation, and the lints of the simulated build.
+    /// Check the API documentation, the simulated build, and the test bed without other crates.
     Lint,
     /// Check file headers, file sizes, line widths, links and import cycles.
     Tidy,
@@ -89,9 +89,6 @@ enum Task {
     Score {
         /// Search only for these.
         bugs: Vec<String>,
-        /// Divide the bugs into N shares, and search for those of the K-th.
-        #[arg(long, value_name = "K/N", default_value = "1/1", conflicts_with = "bugs")]
-        share: bugs::Share,
         /// Run this many seeds of every scenario for a bug that its own scenario does not find.
         #[arg(long, default_value_t = 3)]
         seeds: u64,
@@ -188,7 +185,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
             };
             return bugs::run_with(&root, &name, target, &arguments);
         }
-        Task::Score { bugs, share, seeds } => bugs::score(&root, &bugs, share, seeds)?,
+        Task::Score { bugs, seeds } => bugs::score(&root, &bugs, seeds)?,
         Task::Coverage { seeds } => coverage::run(&root, seeds)?,
         Task::Book { source_url } => book::build(&root, source_url.as_deref())?,
         Task::Dist => dist::build(&root)?,

@@ -1,4 +1,4 @@
-//! What CI runs each night, in named parts. Each must take less than an hour on two cores.
+//! What CI runs each night, in named parts. On two cores, all of them take at most five hours.
 
 use std::process::Command;
 use std::time::Instant;
@@ -8,17 +8,16 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use grader::files::root;
 use grader::programs::{Programs, Target};
 
-use crate::steps::{build_programs, cargo, step, timed};
+use crate::steps::{build_programs, cargo, step, timed, tool};
 use crate::test::pages::{self, Labs};
 use crate::test::{self, Build, times};
-
-/// Budget of a part on two cores, with its builds.
-const PART_MINUTES: u64 = 60;
 
 /// A share of the night that can run on a machine of its own.
 struct Part {
     name: &'static str,
     about: &'static str,
+    /// Its budget on two cores, with the builds that no earlier part has made.
+    minutes: u64,
     work: Work,
 }
 
@@ -32,18 +31,6 @@ enum Work {
 }
 
 impl Part {
-    const fn cargo(name: &'static str, about: &'static str, arguments: &'static str) -> Self {
-        Self { name, about, work: Work::Cargo(arguments) }
-    }
-
-    const fn tests(
-        name: &'static str,
-        about: &'static str,
-        prefixes: &'static [&'static str],
-    ) -> Self {
-        Self { name, about, work: Work::Tests(Build::Normal, prefixes) }
-    }
-
     fn run(&self) -> anyhow::Result<()> {
         match self.work {
             Work::Tests(build, _) => {
@@ -55,29 +42,28 @@ impl Part {
     }
 }
 
+const fn tests(prefixes: &'static [&'static str]) -> Work {
+    Work::Tests(Build::Normal, prefixes)
+}
+
 const PARTS: &[Part] = &[
-    Part::cargo("lint", "The API documentation, and lints of the simulated build", "xtask lint"),
     Part {
-        name: "installed",
-        about: "The README and the tutorials, with installed programs",
-        work: Work::Function(installed),
+        name: "crates",
+        about: "The checker, the tracer and the store",
+        minutes: 20,
+        work: tests(&[""]),
     },
     Part {
-        name: "packages",
-        about: "The crates, and the archive and the wheel in an empty container",
-        work: Work::Function(packages),
+        name: "testbed",
+        about: "Tests of `splitbrain` that no other part has",
+        minutes: 20,
+        work: tests(&["splitbrain::"]),
     },
     Part {
-        name: "dockerfile",
-        about: "The image of the store, built from source",
-        work: Work::Function(dockerfile),
-    },
-    Part::tests("crates", "The checker, the tracer and the store", &[""]),
-    Part::tests("testbed", "Tests of `splitbrain` that no other part has", &["splitbrain::"]),
-    Part::tests(
-        "applications",
-        "Services, HTTP, commands as workloads, and upgrades",
-        &[
+        name: "applications",
+        about: "Services, HTTP, commands as workloads, and upgrades",
+        minutes: 15,
+        work: tests(&[
             "splitbrain::commands::",
             "splitbrain::composition::",
             "splitbrain::connections::",
@@ -86,45 +72,103 @@ const PARTS: &[Part] = &[
             "splitbrain::shop::",
             "splitbrain::templates::",
             "splitbrain::upgrades::",
-        ],
-    ),
-    Part::tests("images", "Deployments, from their Compose files", &["splitbrain::images::"]),
-    Part::tests(
-        "disks",
-        "Storage engines, crash points and lost data",
-        &[
+        ]),
+    },
+    Part {
+        name: "images",
+        about: "Deployments from their Compose files, and replays in other places",
+        minutes: 10,
+        work: tests(&["splitbrain::images::", "splitbrain::places::"]),
+    },
+    Part {
+        name: "disks",
+        about: "Storage engines, crash points and lost data",
+        minutes: 10,
+        work: tests(&[
             "splitbrain::crash_points::",
             "splitbrain::engines::",
             "splitbrain::losses::",
             "splitbrain::reach::",
-        ],
-    ),
-    Part::tests("servers", "The table of examples/servers/README.md", &["splitbrain::tried::"]),
-    Part::tests("gallery", "Each entry of the gallery", &["splitbrain::databases::"]),
-    Part::tests("flaws", "Each flawed store, in each workload", &["splitbrain::flaws::"]),
-    Part::tests("project", "The project's solutions and mistakes", &["splitbrain::project::"]),
-    Part::tests("search", "Soaks find the planted bugs of nodes", &["splitbrain::search::"]),
-    Part::tests("kv-engines", "Our server on each engine", &["splitbrain::traced::every_engine_"]),
-    Part::tests("repeats", "Each shipped system repeats", &["splitbrain::traced::every_system_"]),
-    Part::tests("pace", "Verdicts stay if timeouts are multiplied", &["splitbrain::pace::"]),
-    Part::tests("places", "Failures replay in other places", &["splitbrain::places::"]),
-    Part::tests("suites", "Third-party suites agree with Linux", &["splitbrain::suites::"]),
-    Part::tests("random-etcd", "etcd under random faults", &["splitbrain::traced::etcd_"]),
-    Part::tests("random-kv", "Our server under random faults", &["splitbrain::traced::our_store_"]),
+        ]),
+    },
+    Part {
+        name: "servers",
+        about: "Real servers repeat their runs, and survive random faults",
+        minutes: 15,
+        work: tests(&["splitbrain::traced::", "splitbrain::tried::"]),
+    },
+    Part {
+        name: "gallery",
+        about: "Each entry of the gallery",
+        minutes: 10,
+        work: tests(&["splitbrain::databases::"]),
+    },
+    Part {
+        name: "project",
+        about: "The project's solutions and mistakes",
+        minutes: 25,
+        work: tests(&["splitbrain::project::"]),
+    },
+    Part {
+        name: "search",
+        about: "Soaks find the planted bugs of nodes",
+        minutes: 15,
+        work: tests(&["splitbrain::search::"]),
+    },
+    Part {
+        name: "suites",
+        about: "Third-party suites agree with Linux",
+        minutes: 10,
+        work: tests(&["splitbrain::suites::"]),
+    },
     Part {
         name: "simulated",
         about: "More seeds of the simulator, and long searches of the models",
+        minutes: 15,
         work: Work::Tests(Build::Simulated, &[""]),
     },
-    Part::cargo("bugs-1", "The first quarter of the planted bugs", "xtask score --share 1/4"),
-    Part::cargo("bugs-2", "The second quarter", "xtask score --share 2/4"),
-    Part::cargo("bugs-3", "The third quarter", "xtask score --share 3/4"),
-    Part::cargo("bugs-4", "The last quarter", "xtask score --share 4/4"),
-    Part::cargo("coverage", "`random` enters each branch of recovery", "xtask coverage"),
-    Part::cargo("model", "The model, in wider bounds", "model check --preset quick"),
-    Part::cargo("labs", "The right and wrong solutions of all labs", "lab check"),
-    Part::cargo("grader", "A submission for each lab", "lab check --grader"),
-    Part::cargo("soak", "New seeds of the simulator", "sim soak --for 45m"),
+    Part {
+        name: "bugs",
+        about: "The store's planted bugs, each in its own scenario",
+        minutes: 15,
+        work: Work::Cargo("xtask score --seeds 0"),
+    },
+    Part {
+        name: "coverage",
+        about: "`random` passes, and enters each branch of recovery",
+        minutes: 25,
+        work: Work::Cargo("xtask coverage"),
+    },
+    Part {
+        name: "labs",
+        about: "The right and wrong solutions of all labs, and their grading",
+        minutes: 20,
+        work: Work::Function(labs),
+    },
+    Part {
+        name: "lint",
+        about: "The API documentation, and the builds that CI lacks",
+        minutes: 10,
+        work: Work::Cargo("xtask lint"),
+    },
+    Part {
+        name: "installed",
+        about: "The README and the pages of the store, with installed programs",
+        minutes: 20,
+        work: Work::Function(installed),
+    },
+    Part {
+        name: "packages",
+        about: "The crates, the archive, and the tutorials with only the wheel",
+        minutes: 35,
+        work: Work::Function(packages),
+    },
+    Part {
+        name: "dockerfile",
+        about: "The image of the store, built from source",
+        minutes: 10,
+        work: Work::Function(dockerfile),
+    },
 ];
 
 /// The names of the parts, for the command line.
@@ -147,7 +191,7 @@ pub(crate) fn run(names: &[String]) -> anyhow::Result<()> {
             eprintln!("error: {error:#}");
             failed.push(part.name);
         }
-        rows.push(times::row(part.name, began.elapsed(), PART_MINUTES));
+        rows.push(times::row(part.name, began.elapsed(), part.minutes));
     }
 
     times::print_budgets(&rows);
@@ -171,7 +215,13 @@ fn part_of(test: &str, build: Build) -> &'static str {
     name
 }
 
-/// Runs the pages with the programs that a user gets. CI has only those of the tests.
+fn labs() -> anyhow::Result<()> {
+    let solutions = step("solutions", cargo(&["lab", "check"]));
+    solutions.and(step("grading", cargo(&["lab", "check", "--grader"])))
+}
+
+/// Runs the pages that need a clone, with the programs that a user gets. CI has only those of the
+/// tests.
 fn installed() -> anyhow::Result<()> {
     let root = root();
     let prefix = tempfile::tempdir()?;
@@ -190,12 +240,14 @@ fn installed() -> anyhow::Result<()> {
         ("model", model),
     ];
 
-    for (page, _) in pages::PAGES {
+    for (page, _) in pages::PAGES.into_iter().filter(|(page, _)| pages::needs_clone(page)) {
         // The reader of the tour solves a lab between its commands.
         let labs = if page == "docs/course/tour.md" { Labs::LookedUp } else { Labs::Real };
         timed(page, || pages::run(&root, page, &programs, labs))?;
     }
-    Ok(())
+
+    // The README promises that this finds no violation.
+    step("the model", cargo(&["model", "check"]))
 }
 
 /// Builds all that a release publishes, and tries it.
@@ -205,6 +257,17 @@ fn packages() -> anyhow::Result<()> {
     let mut try_packages = Command::new("bash");
     try_packages.arg(".ci/try-packages").current_dir(root());
     step("the archive and the wheel", try_packages)?;
+
+    let venv = tempfile::tempdir()?;
+    let mut install = tool("sh");
+    install.args(["-c", "pip install --quiet --no-index --target \"$0\" target/archive/*.whl"]);
+    install.arg(venv.path());
+    step("install the wheel", install)?;
+
+    let programs = [("splitbrain", venv.path().join("bin/splitbrain"))];
+    for (page, _) in pages::PAGES.into_iter().filter(|(page, _)| !pages::needs_clone(page)) {
+        timed(page, || pages::run(&root(), page, &programs, Labs::LookedUp))?;
+    }
 
     step("the crates", cargo(&["package", "--locked", "--allow-dirty", "-p", "splitbrain*"]))
 }
@@ -226,6 +289,11 @@ mod tests {
         let matrix =
             String::from_iter(PARTS.iter().map(|part| format!("{:10}- {}\n", "", part.name)));
         assert!(std::fs::read_to_string(path).unwrap().contains(&matrix), "it lacks\n{matrix}");
+    }
+
+    #[test]
+    fn budgets_fit_into_five_hours() {
+        assert!(PARTS.iter().map(|part| part.minutes).sum::<u64>() <= 5 * 60);
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use grader::files::root;
 
-use crate::ci::for_workspace;
 use crate::steps::step;
+use crate::test::for_workspace;
 
 /// Filters for the tests that have snapshots. The programs embed what the first round writes, so
 /// they are built again for the second.

@@ -243,18 +243,23 @@ impl Run<'_> {
         }
 
         // Each part builds the whole workspace, since tests start the programs of other packages.
-        let with_rocksdb = self.builds_all && self.has("RocksDB", "tests of the engine")?;
         let test = |arguments: &[&str]| {
-            let mut command = cargo(&[&["test", "--workspace"], arguments].concat());
-            if with_rocksdb {
-                rocksdb::enable(&mut command);
-            } else if !self.builds_all {
-                command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
+            let arguments = [&["test"], arguments].concat();
+            if self.builds_all {
+                return for_workspace(&arguments);
             }
-            command
+            let mut command = cargo(&arguments);
+            command.arg("--workspace");
+            command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
+            Ok(command)
         };
 
-        let build = || timed("build", || build_tests(test(&["--tests", "--no-run"])));
+        // A build without RocksDB lacks the tests of that engine, so they count as skipped here.
+        if self.builds_all {
+            self.has("RocksDB", "tests of the engine")?;
+        }
+
+        let build = || timed("build", || build_tests(test(&["--tests", "--no-run"])?));
         for program in self.times.charge(Stage::Build, build)? {
             let part = Part::of(&program.package);
             let is_normal =
@@ -266,7 +271,7 @@ impl Run<'_> {
 
         if self.size >= Size::Long && self.includes(Part::Examples) {
             self.example("examples in the documentation", || {
-                captured(&mut test(&["--doc"])).map(drop)
+                captured(&mut test(&["--doc"])?).map(drop)
             });
         }
         Ok(())
@@ -421,6 +426,20 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// A cargo command for all packages, with the features of the tests. Clippy is its compiler: a
+/// separate `cargo clippy` would take half as long again.
+pub(crate) fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
+    let clippy = Path::new(env!("CARGO")).with_file_name("clippy-driver");
+    ensure!(clippy.exists(), "this needs Clippy; run `rustup component add clippy`");
+
+    let mut command = cargo(arguments);
+    command.arg("--workspace").env("RUSTC_WORKSPACE_WRAPPER", clippy);
+    if tools::is_there("RocksDB")? {
+        rocksdb::enable(&mut command);
+    }
+    Ok(command)
 }
 
 /// Runs a cargo command that builds tests. Returns the test programs, those of unit tests first.

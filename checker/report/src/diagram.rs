@@ -22,6 +22,7 @@ use self::{layout::Layout, sample::Sample};
 use crate::{
     claims::ClaimSource,
     drawing::Drawing,
+    faults::faults,
     findings::Finding,
     nodes::NodeLane,
     run::{RecordedOperation, Run},
@@ -36,14 +37,23 @@ use checker::{
 /// Upper bound of the average width of a character, in pixels.
 pub(crate) const CHARACTER: f64 = 7.0;
 
-/// Maximum numbers of operations, and of lines of stderr.
+/// Maximum numbers of operations, of failed ones at the end of a run, and of lines of stderr.
 const OPERATIONS_MAX: usize = 8;
+const UNANSWERED_MAX: usize = 2;
 const NOTES_MAX: usize = 14;
 /// Maximum number of changes of roles. The last ones are shown.
 const CHANGES_MAX: usize = 4;
+/// Maximum number of faults. The last ones are shown.
+const FAULTS_MAX: usize = 6;
 
 /// Nanoseconds at the end of a run that stand for a failure without an operation.
 const ENDING_NS: u64 = 1_000_000_000;
+
+/// Maximum delay of a held message whose arrival is drawn. A longer arrow would cross all others.
+const LATE_MAX_NS: u64 = 5_000_000_000;
+
+/// Nanoseconds before the first arrow from which faults are shown.
+const LEAD_NS: u64 = 1_000_000_000;
 
 /// Time in nanoseconds after a reply or an arrival that still belongs to it.
 const AFTER_NS: u64 = 2_000_000;
@@ -58,6 +68,8 @@ enum Column {
     Node(u64),
     Service(String),
     Coordination,
+    /// It has no line. Its notes are faults, and span the other columns.
+    Nemesis,
 }
 
 impl From<&Party> for Column {
@@ -80,6 +92,8 @@ struct Arrow {
     text: String,
     /// What has dropped it or held it up.
     fate: Option<String>,
+    /// When TCP has delivered it, if a fault has held it up.
+    late_end: Option<u64>,
     is_evidence: bool,
 }
 
@@ -93,6 +107,7 @@ impl Arrow {
             end: message.received.filter(|_| message.lost.is_none()),
             text: words(&message.text),
             fate: fate(run, message).filter(|_| run.has_unknown_protocol),
+            late_end: message.received.filter(|_| message.lost.is_some()),
             is_evidence: false,
         }
     }
@@ -112,6 +127,7 @@ impl Arrow {
             end: Some(at),
             text: text.to_owned(),
             fate: None,
+            late_end: None,
             is_evidence: true,
         }
     }
@@ -162,6 +178,9 @@ pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
     // Of a line and a message at the same time, the line usually comes first.
     let notes = notes(run, &arrows);
     arrows.splice(first_message..first_message, notes);
+    if run.has_unknown_protocol {
+        add_faults(run, &mut arrows);
+    }
     Some(Layout::new(run, arrows).draw(lanes, shard))
 }
 
@@ -174,10 +193,17 @@ pub(crate) fn between(
     of_traffic(run, lanes, &[], period)
 }
 
-/// Draws the last messages of a run.
+/// Draws the last messages of a run, and the last requests if they have not succeeded.
 pub(crate) fn ending(run: &Run, lanes: &[NodeLane]) -> Option<Diagram> {
-    let last = run.messages.as_ref()?.last()?.sent?;
-    between(run, lanes, last.saturating_sub(ENDING_NS)..=last)
+    let last_message = run.messages.as_ref()?.last().and_then(|message| message.sent);
+    let last = last_message.max(run.operations.last().map(|operation| operation.start))?;
+    let period = last.saturating_sub(ENDING_NS)..=last;
+
+    let last_operations = run.operations.iter().rev().take(UNANSWERED_MAX);
+    let unanswered = Vec::from_iter(last_operations.filter(|operation| {
+        operation.outcome() != EventKind::Ok && period.contains(&operation.start)
+    }));
+    of_traffic(run, lanes, &unanswered, period)
 }
 
 /// Draws some operations and the changes of roles in a period, with the traffic around them.
@@ -195,6 +221,7 @@ fn of_traffic(
         sample.add_period(&period);
     }
     sample.add_losses(&period);
+    sample.add_late(&period);
     for operation in evidence {
         sample.add_operation(operation);
         arrows.extend(requests(operation));
@@ -210,7 +237,38 @@ fn of_traffic(
     }
 
     arrows.extend(sample.messages().map(|message| Arrow::of_message(run, message)));
+    add_late_arrivals(&mut arrows);
+    add_faults(run, &mut arrows);
     (!arrows.is_empty()).then(|| Layout::new(run, arrows).draw(lanes, 0))
+}
+
+/// Lets the messages that were held up arrive, unless that is after the end of the diagram.
+fn add_late_arrivals(arrows: &mut [Arrow]) {
+    let last = arrows.iter().map(|arrow| arrow.start).max().unwrap_or(0);
+    for arrow in arrows {
+        let latest = last.min(arrow.start.saturating_add(LATE_MAX_NS));
+        if arrow.late_end.is_some_and(|end| end <= latest) {
+            arrow.end = arrow.late_end;
+            arrow.fate = None;
+            arrow.text.insert_str(0, "held up: ");
+        }
+    }
+}
+
+/// Adds the last faults that begin between the arrows or just before them, or else the one before.
+fn add_faults(run: &Run, arrows: &mut Vec<Arrow>) {
+    let starts = arrows.iter().map(|arrow| arrow.start);
+    let Some((first, last)) = starts.clone().min().zip(starts.max()) else { return };
+
+    let mut faults = faults(run);
+    faults.retain(|fault| fault.from <= last);
+    let near = faults.iter().filter(|fault| fault.from >= first.saturating_sub(LEAD_NS)).count();
+
+    // A fault comes before the message that it hits, although both have the same time.
+    for fault in faults.iter().rev().take(near.clamp(1, FAULTS_MAX)) {
+        let nemesis = &Column::Nemesis;
+        arrows.insert(0, Arrow::of_evidence(nemesis, nemesis, fault.from, &fault.text));
+    }
 }
 
 /// The request of an operation, and its reply.
@@ -320,6 +378,7 @@ fn records(run: &Run, shard: u32, period: RangeInclusive<u64>) -> Vec<Arrow> {
             end: Some(at),
             text,
             fate: None,
+            late_end: None,
             is_evidence: false,
         });
     }

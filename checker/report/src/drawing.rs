@@ -140,6 +140,11 @@ impl Drawing {
         });
     }
 
+    /// Draws the background of a fault, from `x` to the right edge.
+    pub(crate) fn band(&mut self, (x, y): Point, height: f64) {
+        self.push(html! { rect x=(x) y=(y) width="100%" height=(height) fill="var(--fault)" {} });
+    }
+
     /// Draws the name of a column.
     pub fn name(&mut self, (x, y): Point, name: &str) {
         self.push(html! {

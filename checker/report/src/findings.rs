@@ -448,15 +448,19 @@ pub(crate) fn replaced_writers(run: &Run, lanes: &[NodeLane]) -> Vec<String> {
         };
 
         let writes = late.iter().filter(|operation| operation.access != Access::Read).count();
+        let reads = late.len() - writes;
+        let deeds = [
+            (writes > 0).then(|| format!("acknowledged {}", counted(writes, "write"))),
+            (reads > 0).then(|| format!("answered {}", counted(reads, "read"))),
+        ];
         sentences.push(format!(
             "n{new} replaced n{old} as the writer of shard {} at {}. But n{old} continued as the \
-             writer of epoch {}: until {} it acknowledged {} and answered {}.",
+             writer of epoch {}: until {} it {}.",
             span.shard,
             run.clock.text(since),
             span.epoch,
             run.clock.text(until),
-            counted(writes, "write"),
-            counted(late.len() - writes, "read"),
+            Vec::from_iter(deeds.into_iter().flatten()).join(" and "),
         ));
     }
     sentences

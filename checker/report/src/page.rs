@@ -56,6 +56,9 @@ const TITLE_MAX: usize = 160;
 /// Maximum number of faults on the first screen.
 const CAUSES_MAX: usize = 4;
 
+/// Maximum number of lost writes of disks that are shown for each of them.
+const DISK_LOSSES_MAX: usize = 2;
+
 /// Maximum number of operations that are shown of an order.
 const ORDER_SHOWN_MAX: usize = 12;
 
@@ -66,7 +69,8 @@ pub fn page(run: &Run) -> String {
     let findings = findings(run, &lanes, &faults);
     let data = embedded(&PageData::new(run, &lanes, &faults, &findings));
 
-    let title = failure(run, &findings).unwrap_or_else(|| name_of_run(run));
+    let failure = failure(run, &findings);
+    let title = failure.clone().unwrap_or_else(|| name_of_run(run));
     let has_operations = !run.operations.is_empty();
     let has_logs = !run.printed.is_empty() || run.has_traffic();
     let has_failed = !findings.is_empty() || !run.about.failures.is_empty();
@@ -89,6 +93,7 @@ pub fn page(run: &Run) -> String {
                 }
                 @if has_failed { (causes(run, &faults, findings.first())) }
                 (verdicts_section(run, &lanes, &findings))
+                @if failure.is_some() { (statistics(run)) }
             }
             @if let Some(diagrams) = diagrams { (diagrams) }
         }
@@ -148,6 +153,11 @@ pub fn document(title: &str, body: &Markup, script: &str) -> String {
     page.into_string()
 }
 
+/// Whether a text is a [`document`], of this version or an earlier one.
+pub fn is_document(text: &str) -> bool {
+    text.contains(r#"content="default-src 'none'; script-src 'nonce-"#)
+}
+
 /// The name of the scenario, or else of the history's file.
 fn name_of_run(run: &Run) -> String {
     let file = Path::new(&run.path).file_name().unwrap_or_default().to_string_lossy();
@@ -189,6 +199,7 @@ fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Markup {
                                 @if fault.from < fault.to {
                                     " " small { "(until " (run.clock.text(fault.to)) ")" }
                                 }
+                                (disk_losses(run, fault))
                             }
                         }
                     }
@@ -196,6 +207,28 @@ fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Markup {
             }
         }
     }
+}
+
+/// What the disks of the nodes have lost when a fault began.
+fn disk_losses(run: &Run, fault: &Fault) -> Markup {
+    let losses = Vec::from_iter(run.events.iter().filter(|event| {
+        event.kind.has_name("disk_loss") && run.clock.of_node(event) == fault.from
+    }));
+
+    html! {
+        @for loss in losses.iter().take(DISK_LOSSES_MAX) {
+            @if let Some((node, sentence)) = loss.node.zip(loss.kind.sentence(false)) {
+                br; span.muted { "n" (node) ": " (printable(&sentence)) }
+            }
+        }
+        @if losses.len() > DISK_LOSSES_MAX {
+            br; span.muted { "and " (losses.len() - DISK_LOSSES_MAX) " more" }
+        }
+    }
+}
+
+fn statistics(run: &Run) -> Markup {
+    html! { @for line in &run.about.statistics { p.muted { (line) } } }
 }
 
 fn header(run: &Run, title: &str) -> Markup {
@@ -210,7 +243,7 @@ fn header(run: &Run, title: &str) -> Markup {
                 p.title { (first) @for part in rest { ": " (part) } }
             }
             p.muted { (summary(run)) }
-            @for line in &run.about.statistics { p.muted { (line) } }
+            @if !has_failed { (statistics(run)) }
             @if let (Some(analysis), None) = (&run.analysis, &run.about.scenario) {
                 @for line in &analysis.reading { p.muted { "Reading: " (line) } }
             }
@@ -584,7 +617,7 @@ fn diagram_legend(run: &Run) -> Markup {
             "; a dashed one is "
             "a node that is down or paused. A message that ends in a cross was lost."
             @if run.has_traffic() {
-                " If it was only held up, TCP has delivered it later. A grey arrow is one write to "
+                " One that is held up arrives late, since TCP sends it again. A grey arrow is one write to "
                 "a socket. The diagram has a selection; " a href="#printed" { "the list" }
                 " has the others."
             }

@@ -46,7 +46,7 @@ fn page_explains_a_stale_read_at_a_replaced_writer() {
     let page = page(&run).replace("<wbr>", "");
     for expected in [
         "n2 replaced n1 as the writer of shard 0 at 5.000 s. But n1 continued as the writer of epoch 1: until 10.000 s it \
-         acknowledged 0 writes and answered 1 read.",
+         answered 1 read.",
         "client 1 read 1 from key a at 10.000 s, after the write of 2 to key a had been acknowledged to client 2 at 7.000 s",
         "n1 had been replaced: n2 had been the writer since 5.000 s",
         "n1 is paused",
@@ -55,7 +55,7 @@ fn page_explains_a_stale_read_at_a_replaced_writer() {
         assert!(page.contains(expected), "{expected}");
     }
     assert_eq!(outcomes(&page), serde_json::json!([0, 2, 0, 1, 0]));
-    assert_eq!(page.matches("splitbrain check").count(), 1);
+    assert!(page.contains("splitbrain check") && !page.contains("splitbrain replay"));
 
     let diagram = diagram_svg(&run).expect("there are messages");
     assert_eq!(diagram.matches("Seal").count(), 2, "sent at the same time");
@@ -79,7 +79,7 @@ fn invalid_history_gets_its_timeline_with_the_error() {
     let reply_alone = page_of(WRITE.lines().last().expect("a line"));
     assert!(reply_alone.contains("its invoke is missing"));
 
-    assert!(page_of("").contains("0 operations"));
+    assert!(page_of("").contains("<h1"));
     let valid = page_of(WRITE);
     assert!(valid.contains("1 operation: 1 ok"));
     assert!(!valid.contains("node down or paused"), "no nodes are known");

@@ -353,7 +353,7 @@ fn diagnostics<'a>(messages: &'a [Value], level: &str) -> impl Iterator<Item = &
 }
 
 /// The compiler's messages of a level, as text.
-pub(crate) fn rendered(messages: &[Value], level: &str) -> String {
+pub fn rendered(messages: &[Value], level: &str) -> String {
     diagnostics(messages, level).filter_map(|message| message["rendered"].as_str()).collect()
 }
 

@@ -120,7 +120,8 @@ enum Command {
     Explain {
         /// A check, a fault, a workload, a scenario, a system, or any other term [default: list
         /// the topics]
-        name: Option<String>,
+        #[arg(value_name = "NAME")]
+        name: Vec<String>,
     },
     /// List the built-in scenarios and systems, as `explain` does
     #[command(hide = true)]
@@ -235,7 +236,7 @@ fn parse_flags<Flags: clap::Args>(arguments: &[OsString]) -> Result<Flags, Error
 fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
     match command {
         Command::Run { scenarios, flags } => run::command(host, scenarios, flags),
-        Command::Explain { name } => explain::run(host, name.as_deref()),
+        Command::Explain { name } => explain::run(host, &name.join(" ")),
         Command::List { suite, json } => explain::list(host, suite, json),
         Command::History(command) => history::run(host, command),
         Command::Demo => demo(host).map(exit_code),

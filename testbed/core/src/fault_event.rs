@@ -40,6 +40,8 @@ pub struct FaultEvent<'a> {
     /// Index of the fault in its scenario, from 0.
     pub index: usize,
     pub phase: Phase,
+    /// The fault in words, with the names of its hosts.
+    pub what: &'a str,
     /// The ids of the nodes that each target has stood for.
     roles: &'a Map<String, Value>,
 }
@@ -58,6 +60,7 @@ impl<'a> FaultEvent<'a> {
             time: event.time,
             index: number.checked_sub(1)?,
             phase: Phase::deserialize(fields.get("phase")?).ok()?,
+            what: fields.get("what").and_then(Value::as_str).unwrap_or_default(),
             roles: fields.get("roles")?.as_object()?,
         })
     }

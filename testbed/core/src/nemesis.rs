@@ -429,7 +429,7 @@ fn fault_event(
     let wording = targets.wording(scenario);
     let what = match phase {
         Phase::End | Phase::Stays => wording.condition(&scheduled.fault),
-        _ => wording.scheduled(scheduled),
+        _ => wording.begun().scheduled(scheduled),
     };
 
     let roles: Map<String, Value> =

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::sentence::OTHER_NODES;
 use self::subject::{ALL_NODES, Subject};
+use crate::fault_event::FaultEvent;
 use crate::spec::scenario::{
     Call, End, Endpoint, Fault, Group, PartId, Pick, Point, Scenario, ScheduledFault, Start,
     Target, Topology,
@@ -25,8 +26,8 @@ pub struct Wording<'a> {
     hosts: BTreeMap<Target, BTreeSet<Endpoint>>,
     /// The receiver of the message at the point, once that has been reached.
     receiver: Option<Endpoint>,
-    /// Whether a point says how many calls it waits for. With its time, that is of no interest.
-    counts_calls: bool,
+    /// Whether the fault has begun. Its time is then known, so its point need not count calls.
+    has_begun: bool,
 }
 
 impl<'a> Wording<'a> {
@@ -42,7 +43,7 @@ impl<'a> Wording<'a> {
         for part in topology.parts() {
             hosts.insert(Target::from(&part), part.hosts.into_iter().collect());
         }
-        Self { topology, hosts, receiver: None, counts_calls: true }
+        Self { topology, hosts, receiver: None, has_begun: false }
     }
 
     /// Adds the hosts that some targets have turned out to be.
@@ -50,6 +51,12 @@ impl<'a> Wording<'a> {
     pub fn with(mut self, hosts: impl IntoIterator<Item = (Target, BTreeSet<Endpoint>)>) -> Self {
         self.hosts.extend(hosts.into_iter().filter(|(_, hosts)| !hosts.is_empty()));
         self
+    }
+
+    /// Changes to the words for a fault that has begun.
+    #[must_use]
+    pub fn begun(self) -> Self {
+        Self { has_begun: true, ..self }
     }
 
     /// Adds the receiver of the message at the point.
@@ -89,7 +96,7 @@ impl<'a> Wording<'a> {
 
         let since = match &scheduled.start {
             Start::StartUp => " during start-up".to_owned(),
-            _ if !self.counts_calls => String::new(),
+            _ if self.has_begun => String::new(),
             Start::At(at) if at.is_zero() => String::new(),
             Start::At(at) => format!(", counting from {}", HumanDuration(*at)),
             Start::When(trigger) => format!(", counting from the event `{trigger}`"),
@@ -123,9 +130,9 @@ impl<'a> Wording<'a> {
         }
     }
 
-    /// A fault that has begun at a time, in nanoseconds: "at 3.100 s, for 2s: n1 is paused".
+    /// A fault as it began in a run: "at 3.100 s, for 2s: n1 is paused".
     #[must_use]
-    pub fn dated(self, scheduled: &ScheduledFault, time: u64) -> String {
+    pub fn dated(&self, scheduled: &ScheduledFault, beginning: FaultEvent<'_>) -> String {
         if scheduled.start == Start::StartUp {
             return self.timed(scheduled);
         }
@@ -135,8 +142,7 @@ impl<'a> Wording<'a> {
             End::For(length) => format!(", for {}", HumanDuration(length)),
             End::WithTheWorkload | End::Never => String::new(),
         };
-        let what = Self { counts_calls: false, ..self }.scheduled(scheduled);
-        format!("at {}{end}: {what}", checker::text::seconds(time))
+        format!("at {}{end}: {}", checker::text::seconds(beginning.time), beginning.what)
     }
 
     /// The roles among these targets that can be vacant: "the leader or a follower".
@@ -198,17 +204,19 @@ impl<'a> Wording<'a> {
         let matching = matching.as_ref().map(|pattern| format!(" matching `{pattern}`"));
         let call = format!("{noun}{}", matching.unwrap_or_default());
 
-        if is_own && self.counts_calls {
+        if is_own && !self.has_begun {
             return format!("just {side} its {} {call}", ordinal(*nth));
         }
-        let article = if self.counts_calls { format!("the {}", ordinal(*nth)) } else { "a".into() };
-        if is_own || self.only_host(node).is_some() {
-            return format!("just {side} {article} {call} {by} {}", self.group(node));
-        }
 
-        let caller = self.hosts.get(&Target::Caller).and_then(BTreeSet::first);
-        let here = caller.map(|host| format!(" (here {host})")).unwrap_or_default();
-        format!("just {side} {article} {call} {by} {}{here}", self.any_of(node))
+        let article = if self.has_begun { "a".into() } else { format!("the {}", ordinal(*nth)) };
+        let caller = if self.only_host(node).is_some() {
+            self.group(node).to_string()
+        } else if let Some(host) = self.hosts.get(&Target::Caller).and_then(BTreeSet::first) {
+            Subject::from(*host).to_string()
+        } else {
+            self.any_of(node)
+        };
+        format!("just {side} {article} {call} {by} {caller}")
     }
 
     /// Replaces the targets by their words. No host is named on both sides of a cut.

@@ -12,3 +12,5 @@ pub mod real;
 pub mod servers;
 pub mod stdio;
 pub mod traced;
+
+pub use self::host::progress::postpone_progress;

@@ -1,8 +1,9 @@
 //! Runs the commands of the README and the tutorials, as a reader would type them.
 //!
-//! The `sh` blocks of a page run in order, in one shell, in a fresh copy of the repository. Every
-//! command must succeed, unless it ends with the comment `# exits with 1`. A command whose exit
-//! code depends on timing belongs in a `console` block, which does not run.
+//! The `sh` blocks of a page run in order, in one shell. Those of the test bed run in an empty
+//! directory, and all others in a fresh copy of the repository. Every command must succeed, unless
+//! it ends with the comment `# exits with 1`. A command whose exit code depends on timing belongs
+//! in a `console` block, which does not run.
 //!
 //! The caller supplies the programs, so `cargo sim`, `cargo model` and `cargo splitbrain` compile
 //! nothing. CI takes those of the tests, and the nightly installs them as a user does.
@@ -71,6 +72,11 @@ impl Labs {
     }
 }
 
+/// Whether the reader of a page has a clone. The test bed needs only its program.
+pub(crate) fn needs_clone(page: &str) -> bool {
+    !page.starts_with("docs/testbed/")
+}
+
 /// Runs the commands of a page. `programs` are put on the `PATH`, by name.
 ///
 /// # Errors
@@ -86,7 +92,11 @@ pub(crate) fn run(
 
     let home = tempfile::tempdir()?;
     let clone = home.path().join("splitbrain");
-    copy_tree(root, &clone, &BTreeMap::new(), &|_| false)?;
+    if needs_clone(page) {
+        copy_tree(root, &clone, &BTreeMap::new(), &|_| false)?;
+    } else {
+        fs::create_dir(&clone)?;
+    }
 
     let bin = home.path().join("bin");
     fs::create_dir(&bin)?;

@@ -16,7 +16,7 @@ const SLOWEST: usize = 10;
 const ALL_TIMES: &str = "target/test-times.txt";
 
 /// Budget of the whole of CI on two cores, in minutes. Installing its tools takes two more.
-const TOTAL_MINUTES: u64 = 48;
+const TOTAL_MINUTES: u64 = 43;
 
 /// A part of CI, or the build that several parts share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,7 +27,7 @@ pub(crate) enum Stage {
     Servers,
     Crates,
     Examples,
-    /// It runs beside all others except `Lint`, with a low priority.
+    /// It runs beside all others except `Build`, with a low priority.
     Simulated,
 }
 
@@ -35,13 +35,13 @@ impl Stage {
     /// The budget of the long size on two cores, in minutes of wall time.
     fn budget(self) -> u64 {
         match self {
-            Self::Lint => 4,
-            Self::Build => 9,
-            Self::Store => 8,
+            Self::Lint => 1,
+            Self::Build => 10,
+            Self::Store => 6,
             Self::Servers => 17,
             Self::Crates => 5,
-            Self::Examples => 5,
-            Self::Simulated => TOTAL_MINUTES - Self::Lint.budget(),
+            Self::Examples => 4,
+            Self::Simulated => TOTAL_MINUTES - Self::Build.budget(),
         }
     }
 }

@@ -12,6 +12,10 @@ use crate::{
 // Lengths are in pixels.
 const LEFT: f64 = 86.0;
 const COLUMN: f64 = 168.0;
+/// In the diagrams of programs: the width of a client, of all hosts, and the least of one host.
+const CLIENT_COLUMN: f64 = 76.0;
+const HOSTS: f64 = 480.0;
+const HOST_COLUMN_MIN: f64 = 130.0;
 const TOP: f64 = 40.0;
 const ROW: f64 = 19.0;
 /// Additional height of a lost message that says why.
@@ -72,7 +76,8 @@ impl<'r> Layout<'r> {
         arrows.sort_by_key(|arrow| arrow.start);
         let columns: BTreeSet<&Column> =
             arrows.iter().flat_map(|arrow| [&arrow.from, &arrow.to]).collect();
-        let columns: Vec<Column> = columns.into_iter().cloned().collect();
+        let columns: Vec<Column> =
+            columns.into_iter().filter(|column| **column != Column::Nemesis).cloned().collect();
 
         let moments = moments(&arrows);
         let first = moments.first().map_or(0, |moment| moment.time);
@@ -106,6 +111,8 @@ impl<'r> Layout<'r> {
             axis.push(Tick { time, y });
             if arrows[arrow].fate.is_some() {
                 y += FATE;
+            } else if arrows[arrow].from == Column::Nemesis {
+                y += ROW / 4.0;
             }
         }
 
@@ -113,17 +120,28 @@ impl<'r> Layout<'r> {
     }
 
     fn x(&self, column: &Column) -> f64 {
-        let place = self.columns.iter().position(|known| known == column);
-        LEFT + COLUMN / 2.0 + place.unwrap_or(0) as f64 * self.column_width()
+        let place = self.columns.iter().position(|known| known == column).unwrap_or(0);
+        let gaps = self.columns[..=place].windows(2).map(|pair| self.distance(&pair[1]));
+        self.first_x() + gaps.sum::<f64>()
     }
 
-    /// Distance between two columns. Messages in JSON need more room.
-    fn column_width(&self) -> f64 {
-        if self.run.has_unknown_protocol {
-            (1100.0 / self.columns.len() as f64).clamp(COLUMN, 2.0 * COLUMN)
-        } else {
-            COLUMN
+    fn first_x(&self) -> f64 {
+        LEFT + if self.run.has_unknown_protocol { CLIENT_COLUMN } else { COLUMN } / 2.0
+    }
+
+    /// Distance of a column from the one before it. Clients send nothing to each other, so they
+    /// leave the room to the long messages of programs.
+    fn distance(&self, column: &Column) -> f64 {
+        let is_client = |column: &Column| matches!(column, Column::Client(_));
+        if !self.run.has_unknown_protocol {
+            return COLUMN;
         }
+        if is_client(column) {
+            return CLIENT_COLUMN;
+        }
+
+        let hosts = self.columns.iter().filter(|column| !is_client(column)).count();
+        (HOSTS / hosts as f64).clamp(HOST_COLUMN_MIN, 1.5 * COLUMN).round()
     }
 
     /// Vertical position of any time.
@@ -140,7 +158,7 @@ impl<'r> Layout<'r> {
     }
 
     fn width(&self) -> f64 {
-        let room_for_notes = if self.run.has_unknown_protocol { 1.5 * COLUMN } else { 0.0 };
+        let room_for_notes = if self.run.has_unknown_protocol { COLUMN / 2.0 } else { 0.0 };
         self.columns.last().map_or(LEFT, |column| self.x(column)) + COLUMN / 2.0 + room_for_notes
     }
 
@@ -154,7 +172,7 @@ impl<'r> Layout<'r> {
             self.lifeline(&mut drawing, column, lanes, shard);
         }
         for &Gap { y, duration } in &self.gaps {
-            drawing.gap((LEFT + COLUMN / 2.0 - 14.0, y), &self.run.clock.gap_text(duration));
+            drawing.gap((self.first_x() - 14.0, y), &self.run.clock.gap_text(duration));
         }
         for (arrow, place) in self.arrows.iter().zip(&self.places) {
             self.arrow(&mut drawing, arrow, *place);
@@ -170,6 +188,7 @@ impl<'r> Layout<'r> {
             Column::Client(name) | Column::Service(name) => name.clone(),
             Column::Node(node) => format!("n{node}"),
             Column::Coordination => "coordination".to_owned(),
+            Column::Nemesis => return,
         };
         drawing.name((x, 18.0), &name);
         drawing.line(x, (TOP - 12.0, self.height()), Line::Plain);
@@ -188,6 +207,13 @@ impl<'r> Layout<'r> {
     }
 
     fn arrow(&self, drawing: &mut Drawing, arrow: &Arrow, Place { start, end }: Place) {
+        if arrow.from == Column::Nemesis {
+            let shown = fitted(&arrow.text, self.width() - LEFT);
+            drawing.band((LEFT, start - ROW + 2.0), ROW - 2.0);
+            let at = (LEFT + 6.0, start - 4.0);
+            return drawing.shortened_label(at, Anchor::Start, Colour::Text, &shown, &arrow.text);
+        }
+
         let from = self.x(&arrow.from);
         let to = self.x(&arrow.to);
         if arrow.from == arrow.to {

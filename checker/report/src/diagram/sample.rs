@@ -2,6 +2,7 @@
 //! run is the most likely to matter.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
 };
@@ -16,6 +17,12 @@ const OF_OPERATION_MAX: usize = 6;
 const OF_CHANGE_MAX: usize = 5;
 const LOST_MAX: usize = 4;
 const OF_PERIOD_MAX: usize = 30;
+
+/// A message is late if it takes this multiple of the median delay, and this many nanoseconds.
+const LATE_FACTOR: u64 = 20;
+const LATE_MIN_NS: u64 = 10_000_000;
+/// Maximum number of late messages.
+const LATE_MAX: usize = 2;
 
 /// Nanoseconds before a change of roles in which its cause is sought.
 const BEFORE_CHANGE_NS: u64 = 300_000_000;
@@ -78,6 +85,22 @@ impl<'r> Sample<'r> {
             all[index].lost.is_some() && links.insert((&all[index].from, &all[index].to))
         });
         self.chosen.extend(lost.take(LOST_MAX));
+    }
+
+    /// Adds the slowest messages, if they took far longer than most. Others have overtaken them.
+    pub(super) fn add_late(&mut self, period: &RangeInclusive<u64>) {
+        let delay = |message: &Message| message.received?.checked_sub(message.sent?);
+        let mut delays = Vec::from_iter(self.all.iter().filter_map(delay));
+        delays.sort_unstable();
+        let Some(median) = delays.get(delays.len() / 2) else { return };
+        let late_min = median.saturating_mul(LATE_FACTOR).max(LATE_MIN_NS);
+
+        let mut late = Vec::from_iter(sent_in(self.all, period).filter(|&index| {
+            let message = &self.all[index];
+            message.lost.is_none() && delay(message) > Some(late_min)
+        }));
+        late.sort_by_key(|&index| Reverse(delay(&self.all[index])));
+        self.chosen.extend(late.into_iter().take(LATE_MAX));
     }
 
     /// Adds the traffic between the hosts in a period, or else that of the clients.

@@ -9,6 +9,8 @@ use checker::{history::Access, messages::Message};
 
 /// Maximum number of messages of one kind in a diagram.
 const MESSAGES_MAX: usize = 24;
+/// Nanoseconds before the evidence from which marked messages are shown.
+const BEFORE_NS: u64 = 1_000_000_000;
 /// Text of a heartbeat.
 const HEARTBEAT: &str = "Prepare";
 
@@ -27,8 +29,9 @@ pub(super) fn select<'r>(
     let first = evidence.iter().map(|operation| operation.start).min().unwrap_or(0);
     let of_evidence = first..=*period.end();
 
+    let of_marks = first.saturating_sub(BEFORE_NS)..=*period.end();
     let mut chosen =
-        find(all, &of_evidence, MESSAGES_MAX, |message| message.evidence && has_ended(message));
+        find(all, &of_marks, MESSAGES_MAX, |message| message.evidence && has_ended(message));
     if chosen.is_empty() {
         chosen = if all.iter().any(|message| message.epoch > 0 || message.entries.is_some()) {
             by_entries(all, evidence, &period)

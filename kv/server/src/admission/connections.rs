@@ -220,8 +220,12 @@ impl ConnectionPermit {
             return true;
         }
 
-        classes[index].remove(self.number);
-        self.connections.add_to_class(&mut classes, class, self.number, entry)
+        // A refused connection stays open, so it must still count, and may try again.
+        let is_admitted = self.connections.add_to_class(&mut classes, class, self.number, entry);
+        if is_admitted {
+            classes[index].remove(self.number);
+        }
+        is_admitted
     }
 
     /// Whether the connection has been admitted as that of a client or a member.
@@ -308,6 +312,19 @@ mod tests {
             holds(&highest, ConnectionClass::Handshake)
         };
         assert!((0..100).filter(is_kept).count() > 50);
+    }
+
+    /// Regression: it was in no class, and so was refused for as long as its client kept it.
+    #[tokio::test]
+    async fn refused_connection_is_admitted_once_there_is_room() {
+        let connections = Connections::new(&limits(10, 1), Arc::default());
+        let [first, second] = [0, 1].map(|number| connections.accept(number, address(1)));
+        assert!(first.request(ConnectionClass::Client));
+        assert!(!second.request(ConnectionClass::Client));
+        assert!(holds(&second, ConnectionClass::Handshake));
+
+        drop(first);
+        assert!(second.request(ConnectionClass::Client));
     }
 
     #[tokio::test]

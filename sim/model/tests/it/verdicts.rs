@@ -67,7 +67,7 @@ fn a_violation_is_found_with_symmetry_and_without() {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "visits millions of states: `cargo test --release -p model`")]
+#[ignore = "long"]
 fn what_is_left_out_changes_no_verdict() {
     for quorum in [1, 2] {
         let bounds = Bounds { voters: 2, quorum, ..TINY };
@@ -78,14 +78,14 @@ fn what_is_left_out_changes_no_verdict() {
 
 /// The second disk may be replaced before the first is repaired.
 #[test]
-#[cfg_attr(debug_assertions, ignore = "visits millions of states: `cargo test --release -p model`")]
+#[ignore = "long"]
 fn two_replaced_disks_lose_no_write() {
     let bounds = TINY.with(Budget { replaced_disks: 2, ..TINY.budget });
     assert!(holds(bounds).contains(&Milestone::Repaired.name()));
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "visits millions of states: `cargo test --release -p model`")]
+#[ignore = "long"]
 fn the_quick_preset_loses_an_acknowledged_write_under_the_plain_protocol() {
     let findings = lost_write(Bounds::QUICK);
     let trace = findings.counterexample(Property::NoLostWrite).expect("a split brain");

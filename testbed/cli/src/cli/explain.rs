@@ -7,10 +7,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use checker::text::wrapped;
-use serde_json::json;
+use serde_json::{Value, json};
 use testbed::error::Error;
 use testbed::installed;
 use testbed::problem::{did_you_mean, listed};
+use testbed::schema::Format;
 use testbed::spec::scenario::SystemUnderTest;
 use testbed::spec::scenario::suite::{self, Suite};
 use testbed::spec::system::{SHIPPED, System};
@@ -74,16 +75,16 @@ impl Topic {
 }
 
 /// Explains a name, lists a topic, or lists the topics.
-pub(super) fn run(host: Host, name: Option<&str>) -> Result<ExitCode, Error> {
-    let Some(name) = name else {
+pub(super) fn run(host: Host, name: &str) -> Result<ExitCode, Error> {
+    if name.is_empty() {
         print(&index(host));
         return Ok(ExitCode::SUCCESS);
-    };
+    }
 
     match Topic::ALL.into_iter().find(|topic| topic.heading().0 == name) {
         Some(Topic::Systems) => print_systems()?,
         Some(topic) => print_entries(&topic.entries(host)),
-        None => print(&explanation(name).ok_or_else(|| unknown(host, name))?),
+        None => print(&in_any_number(name).ok_or_else(|| unknown(host, name))?),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -112,9 +113,14 @@ fn index(host: Host) -> String {
         let _ = writeln!(text, "  {name:<10} {summary}");
     }
     format!(
-        "{text}\n`{program} explain NAME` explains any of these names, a model, or an anomaly such \
-         as G-single.\nFor a scenario or a system, it prints the file.\n"
+        "{text}\n`{program} explain NAME` explains any of these names, a field of a file, or an \
+         anomaly such as G-single.\nFor a scenario or a system, it prints the file.\n"
     )
+}
+
+/// Explains a name, or else its singular.
+fn in_any_number(name: &str) -> Option<String> {
+    explanation(name).or_else(|| explanation(name.strip_suffix('s')?))
 }
 
 /// All meanings of a name. Beside a file, the others are comments, so that it can be saved.
@@ -122,11 +128,18 @@ fn explanation(name: &str) -> Option<String> {
     let system = SHIPPED.iter().find(|(known, _)| *known == name).map(|(_, text)| *text);
     let file = system.or(suite::find(name).map(|shipped| shipped.text));
 
-    let mut meanings = Vec::from_iter(check::explain(name));
+    // A report writes the names of checks with spaces.
+    let of_checker = check::explain(name).or_else(|| check::explain(&name.replace(' ', "_")));
+    let mut meanings = Vec::from_iter(of_checker);
     for (term, meaning) in definitions(FAULTS_PAGE).into_iter().chain(definitions(GLOSSARY_PAGE)) {
         if plain(&term) == plain(name) {
             meanings.push(wrapped(&format!("{term}: {meaning}"), "", WIDTH));
         }
+    }
+    if meanings.is_empty() && file.is_none() {
+        meanings.extend(
+            [Format::System, Format::Scenario].iter().flat_map(|format| field(*format, name)),
+        );
     }
     let meanings = meanings.join("\n\n");
 
@@ -144,6 +157,16 @@ fn explanation(name: &str) -> Option<String> {
 /// A name without the differences between its spellings.
 fn plain(name: &str) -> String {
     name.to_lowercase().replace(['_', '-'], " ")
+}
+
+/// The meaning of the outermost field of this name in a kind of file.
+fn field(format: Format, name: &str) -> Option<String> {
+    let schema: Value = serde_json::from_str(format.schema()).expect("it is generated");
+    let inner = schema["definitions"].as_object().into_iter().flat_map(|tables| tables.values());
+    let mut tables = [&schema].into_iter().chain(inner);
+
+    let meaning = tables.find_map(|table| table["properties"][name]["description"].as_str())?;
+    Some(wrapped(&format!("{name}, a field of a {format} file: {meaning}"), "", WIDTH))
 }
 
 fn unknown(host: Host, name: &str) -> Error {
@@ -236,6 +259,17 @@ mod tests {
         for name in names.chain(outcomes.map(|outcome| outcome.to_string())) {
             let text = explanation(&name).unwrap_or_else(|| panic!("{name} is not explained"));
             assert!(!text.contains("]("), "{text}");
+        }
+    }
+
+    /// Regression: a newcomer asked for these, and got an error.
+    #[test]
+    fn words_of_a_summary_are_explained_in_any_spelling() {
+        let words = "crash points,kinds,shrunk,serving,idle,journaled,strict,timeouts,left out,\
+                     ok operations,too little was tested,indeterminate,final-read,virtual,local,\
+                     can_lose,tolerates,recovery_timeout,no lost write,G-single";
+        for word in words.split(',') {
+            assert!(in_any_number(word).is_some(), "{word} is not explained");
         }
     }
 

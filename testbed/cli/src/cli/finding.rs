@@ -80,7 +80,7 @@ pub(super) fn completed(
     }
 
     // A scenario file must not choose what runs on a system that the user has named.
-    let mut flags = flags.clone();
+    let mut flags = flags.clone().with_named_node_file()?;
     if flags.names_system() && Path::new(argument).is_file() {
         return Ok(flags);
     }
@@ -145,7 +145,7 @@ fn check_harmless(
 /// The recorded flags for which the command line has no value.
 fn not_overridden(mut recorded: Subject, flags: &Selection) -> Subject {
     // The arguments of a node must not become a command.
-    if recorded.bin.is_some() && !flags.system.is_empty() {
+    if recorded.bin.is_some() && (!flags.system.is_empty() || flags.has_node_file) {
         recorded.arguments.clear();
     }
     if flags.names_system() {

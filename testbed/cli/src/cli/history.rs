@@ -12,6 +12,7 @@ use std::{
     ffi::OsStr,
     fs,
     io::{self, Read},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -40,6 +41,7 @@ pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::err
             return soak::merge(host, &MergeFlags { dirs: histories, out, report });
         }
         Command::Check { histories, out, report, input } => {
+            let histories = Vec::from_iter(histories.into_iter().map(history_in));
             check(&histories, out.as_deref(), &input.with_parameters(), &report)
         }
         Command::Report { history, input, output, format } => {
@@ -55,9 +57,14 @@ pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::err
     Ok(ExitCode::from(done.unwrap_or_else(|error| failed(&error))))
 }
 
-/// Whether an argument stands for a soak. No history is a directory.
+/// Whether an argument stands for a soak, and not for a history or a saved run.
 fn is_soak(path: &Path) -> bool {
-    path.is_dir() && !path.join("history.jsonl").exists()
+    history_in(path.to_owned()).is_dir()
+}
+
+/// The history of a saved run or a finding, or else the path itself.
+fn history_in(path: PathBuf) -> PathBuf {
+    Some(path.join("history.jsonl")).filter(|history| history.exists()).unwrap_or(path)
 }
 
 /// Writes the file of `--out`, checks the histories, and returns the exit code.
@@ -280,10 +287,8 @@ fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<(String, 
 
 /// Writes a result, but never over the history that it was made from.
 fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()> {
-    let is_same = match (fs::canonicalize(path), fs::canonicalize(history)) {
-        (Ok(target), Ok(source)) => target == source,
-        _ => false,
-    };
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let is_same = identity(path).is_some() && identity(path) == identity(history);
     anyhow::ensure!(!is_same, "{} is the history itself; name another file", path.display());
 
     fs::write(path, content)

@@ -21,12 +21,14 @@ impl Progress {
         let style = ProgressStyle::with_template("{elapsed_precise} {spinner} {wide_msg}");
         let bar = ProgressBar::new_spinner().with_style(style.expect("the template is right"));
         bar.set_message("first run");
+        postpone_lines_of_runs();
         bar.enable_steady_tick(Duration::from_millis(500));
         Self { bar, next_line: Mutex::new(FIRST_LINE) }
     }
 
     pub(super) fn show(&self, message: String) {
         self.bar.set_message(message);
+        postpone_lines_of_runs();
         self.tick();
     }
 
@@ -39,6 +41,12 @@ impl Progress {
             eprintln!("{} {}", FormattedDuration(elapsed), self.bar.message());
         }
     }
+}
+
+/// While runs keep ending, it is no news that one of them takes some seconds.
+pub(super) fn postpone_lines_of_runs() {
+    #[cfg(not(madsim))]
+    hosts::postpone_progress();
 }
 
 impl Drop for Progress {

@@ -13,7 +13,6 @@ use clap::{Args, ValueEnum as _};
 use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::{RunnerConfig, run_until_error};
 use search::pool;
-use serde_json::json;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::output::matrix::{Matrix, Row};
@@ -21,7 +20,6 @@ use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
-use testbed::run::repeat::hash;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{Cost, suite};
@@ -43,7 +41,7 @@ pub(super) struct Flags {
     #[arg(long, hide = true)]
     matrix: bool,
     /// Run the scenario `random` with only these faults, such as partition,pause
-    #[arg(long, value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
+    #[arg(long, alias = "nemesis", value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
     faults: Option<Vec<String>>,
     #[command(flatten)]
     run: RunFlags,
@@ -117,12 +115,13 @@ fn findings_or_scenarios(
         named.clear();
     }
 
-    if let Some(kinds) = &flags.faults {
+    if flags.faults.is_some() {
         if flags.suite.is_some() || named.iter().any(|name| name != "random") {
-            let why = "--faults is for the scenario `random`; remove it, or the other scenarios";
+            let why = "only the scenario `random` takes --faults, since all others and findings \
+                       have their own; remove the flag";
             return Err(Error::Usage(why.to_owned()));
         }
-        named = vec![write_random(kinds, &flags.run.out_dir())?];
+        named = vec!["random".to_owned()];
     } else if findings::are_named(&named) {
         return findings::run(host, &named, &flags);
     }
@@ -140,17 +139,6 @@ fn findings_or_scenarios(
         )));
     }
     run(host, &named, &flags)
-}
-
-/// Writes the scenario `random` with only these faults, and returns its path. The commands that
-/// replay its runs then need no flag for them.
-fn write_random(kinds: &[String], out: &Path) -> Result<String, Error> {
-    let shipped = suite::find("random").expect("it is built in").text;
-    let with_kinds = format!("[random]\nkinds = {}\n", json!(kinds));
-
-    let path = out.join(format!("random-{}.toml", &hash(kinds)[..6]));
-    run_dir::write_file(&path, &shipped.replacen("[random]\n", &with_kinds, 1))?;
-    Ok(path.display().to_string())
 }
 
 /// Runs the named scenarios, or else the suite.

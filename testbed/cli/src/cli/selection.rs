@@ -34,7 +34,8 @@ pub(super) struct Selection {
     /// Test this built-in system, system file or Compose file
     ///
     /// NAME:VARIANT selects a variant, and `run` takes a list. The default is system.toml,
-    /// node.toml or the Compose file in the working directory.
+    /// node.toml or the Compose file in the working directory. A command after -- has no default,
+    /// and then runs alone.
     #[arg(short, long, value_name = "NAME|FILE", value_delimiter = ',')]
     pub(super) system: Vec<String>,
     /// Run in virtual time, where a seed repeats the run, or in real time [default: virtual]
@@ -53,6 +54,9 @@ pub(super) struct Selection {
     /// Start N nodes
     #[arg(long, value_name = "N")]
     nodes: Option<u16>,
+    /// Whether `node.toml` has named the program and its arguments.
+    #[arg(skip)]
+    pub(super) has_node_file: bool,
     /// The faults that `node.toml` names.
     #[arg(skip)]
     pub(super) default_faults: Option<Vec<String>>,
@@ -206,6 +210,7 @@ impl Selection {
             variant: Vec::new(),
             set: Vec::new(),
             nodes: None,
+            has_node_file: false,
             default_faults: None,
             upgrade: Vec::new(),
             workload,

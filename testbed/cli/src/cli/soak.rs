@@ -58,7 +58,7 @@ pub(super) struct SoakFlags {
     /// Inject only these faults, such as partition,pause
     ///
     /// The default is all that the system tolerates.
-    #[arg(long, value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
+    #[arg(long, alias = "nemesis", value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
     faults: Option<Vec<String>>,
     /// Only try the crash points of the system, or of one scenario, and then stop
     #[arg(long)]
@@ -236,6 +236,7 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     if !still_failing.is_empty() && flags.ends_at_failure() {
         let report = saved::only(still_failing);
         print(report.conclusion().trim_start());
+        print(&line_about_page(&config.name(), &report, &config.out));
         return flags.report.finish(&report, Some(&config.out));
     }
 

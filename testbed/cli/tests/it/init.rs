@@ -37,7 +37,8 @@ fn directory_with_no_system_or_with_two_is_refused() {
 
     site.write("node.toml", "run = []\nworkload = 'echo'");
     site.line("soak").explains(2, &[]);
-    site.line("init").assert(0, &[]);
+    site.line("init").assert(2, &["node.toml already exists"]);
+    site.write("system.toml", "");
     site.line("soak").explains(2, &["both"]);
 }
 
@@ -57,25 +58,62 @@ fn example_runs_and_loses_writes_only_without_syncs() {
 #[ignore = "long, needs virtual time"]
 fn soak_tests_its_saved_findings_first() {
     let site = Site::new();
-    site.line("init --example broadcast").assert(0, &[]);
+    let journal = include_str!("../nodes/journal.py");
+    site.script("journal.py", journal);
+    site.write(
+        "node.toml",
+        "run = ['./journal.py', 'no-sync']\nworkload = 'set'\nnodes = 1\nfaults = ['power_loss']",
+    );
     let found = site.line("soak --seed 1 --jobs 1");
     found.fails(&["no_lost_write"], &["FAILURE 1"]);
     assert!(site.path(found.after("report: ")).is_file());
 
-    // The finding decides, whether or not the search goes on.
-    let again = site.line("soak");
-    again.fails(&["no_lost_write"], &["1 saved finding still fails"]);
-    assert!(!again.text.contains("seeds from"), "{}", again.text);
+    // The finding decides, whether or not the search goes on, and however the flags are spelled.
+    for flags in ["", "-s node.toml -w set --disk-model journaled --env UNUSED=1"] {
+        let again = site.line(&format!("soak {flags}"));
+        again.fails(&["no_lost_write"], &["1 saved finding still fails"]);
+        assert!(!again.text.contains("seeds from"), "{}", again.text);
+        let page = fs::read_to_string(site.path(again.after("Report: "))).unwrap();
+        assert!(page.contains("still fails"));
+    }
     site.line("soak --runs 1 --shrink 0").assert(1, &["still fails", "seeds from"]);
 
-    // With other flags, the finding says nothing.
-    let other = site.line("soak --nodes 1 --runs 1");
-    assert!(!other.text.contains("still fails"), "{}", other.text);
+    // Without its faults, the finding says nothing.
+    let other = site.line("soak --faults pause --runs 1 --shrink 0");
+    assert!(other.text.contains("it needs the fault power_loss"), "{}", other.text);
 
-    let node = fs::read_to_string(site.path("mine.py")).unwrap();
-    site.write("mine.py", &node.replace("].clear()", "].difference_update(batch)"));
-    let fixed = site.line("soak --runs 2");
+    site.script("journal.py", &journal.replace("no-sync", "mended"));
+    let fixed = site.line("soak --runs 1");
     assert!(fixed.code != 1 && fixed.text.contains("no longer fails"), "{}", fixed.text);
+}
+
+/// Regression: the finding kept its three nodes, and so failed the corrected system for ever.
+#[test]
+#[ignore = "long, needs servers"]
+fn finding_does_not_outlast_the_size_of_its_cluster() {
+    let site = Site::new();
+    let correct = site.line("explain redis-single").text;
+
+    site.write("system.toml", &correct.replace("nodes = 1", "nodes = 2"));
+    site.line("soak --seed 1 --jobs 1 --shrink 0 --faults pause").assert(1, &[]);
+
+    site.write("system.toml", &correct);
+    site.line("run runs/soak").assert(2, &["found with 2 nodes"]);
+    let soak = site.line("soak --runs 1 --faults pause");
+    assert!(soak.code != 1 && soak.text.contains("found with 2 nodes"), "{}", soak.text);
+}
+
+/// Regression: `run` crashed a node whose file says that it need not survive that.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn run_injects_only_the_faults_of_the_node_file() {
+    let site = Site::new();
+    site.line("init --example broadcast").assert(0, &[]);
+    site.write("node.toml", "run = ['./mine.py']\nworkload = 'broadcast'\nfaults = ['slow_disk']");
+
+    let ended = site.line("run --seed 1");
+    assert!(ended.text.contains("left out: all-killed"), "{}", ended.text);
+    assert!(ended.text.contains("random-"), "{}", ended.text);
 }
 
 #[test]

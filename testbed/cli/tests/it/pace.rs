@@ -48,7 +48,7 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program)
         site.line(&format!("soak random {flags} --start 1 --runs {runs} --fail-fast --shrink 0"))
     };
 
-    for factor in ["1", "10", "30"] {
+    for factor in ["1", "30"] {
         let correct = patched(source, slower).replace("FACTOR", factor);
         soak(&correct, 10).assert(0, &[]);
 

@@ -173,7 +173,7 @@ fn a_search_ends_with_a_run_that_repeats() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn a_node_that_floods_ends_the_stage_and_gets_its_messages() {
     let site = solved();
     replace(&site, "stage4.py", "self.node.every(HEARTBEAT,", "self.node.every(0.0001,");

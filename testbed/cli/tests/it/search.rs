@@ -112,7 +112,9 @@ fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     assert!(faults[0]["point"]["matching"].as_str().unwrap().contains("snapshot"), "{faults:?}");
 
     // Regression: shrinking it again replaced the lasting scenario by the smallest.
-    site.line("shrink finding --runs 2").assert(0, &["lasting.toml"]);
+    site.line("shrink finding --runs 2").assert(0, &[]);
+    let manifest = fs::read_to_string(site.path("finding/finding.json")).unwrap();
+    assert!(manifest.contains(r#""file": "lasting.toml""#), "{manifest}");
 
     change_harmlessly(&site);
     site.line("run finding").fails(&["node_stopped"], &["FileExistsError"]);

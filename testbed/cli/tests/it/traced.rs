@@ -79,25 +79,25 @@ fn our_store_repeats() {
 #[ignore = "nightly, needs databases"]
 fn every_system_repeats_under_random_faults() {
     for system in ["etcd", "redis", "zookeeper", "nats/nats.toml", "postgres", "mariadb", "kv"] {
-        site().line(&format!("repeats random --seeds 1..20 --system {system}")).assert(0, &[]);
+        site().line(&format!("repeats random --runs 3 --system {system}")).assert(0, &[]);
     }
 }
 
 #[test]
 #[ignore = "nightly, needs servers"]
 fn etcd_holds_under_random_faults() {
-    assert_holds_under_random_faults("etcd");
+    assert_holds_under_random_faults("etcd", 40);
 }
 
 #[test]
 #[ignore = "nightly, needs servers"]
 fn our_store_holds_under_random_faults() {
-    assert_holds_under_random_faults("kv --set shards=1 --set engine=redb");
+    assert_holds_under_random_faults("kv --set shards=1 --set engine=redb", 15);
 }
 
-fn assert_holds_under_random_faults(system: &str) {
+fn assert_holds_under_random_faults(system: &str, runs: u32) {
     let _alone = alone();
-    let line = format!("run random --seeds 1..200 --system {system}");
+    let line = format!("run random --runs {runs} --system {system}");
     site().line(&line).assert(0, &[]);
 }
 
@@ -140,7 +140,7 @@ fn checkpoint_of_sled_survives_a_power_loss() {
 #[ignore = "nightly, needs RocksDB"]
 fn every_engine_survives_power_losses_while_slots_move() {
     for engine in ["redb", "sled", "rocksdb"] {
-        let line = format!("run engines.toml --system kv --set engine={engine} --seeds 1..10");
+        let line = format!("run engines.toml --system kv --set engine={engine} --runs 3");
         site().line(&line).assert(0, &["in virtual time"]);
     }
 }

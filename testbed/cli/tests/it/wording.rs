@@ -38,7 +38,7 @@ fn sentences(scenario: &Scenario) -> String {
         (Target::nodes(Pick::Minority), 4..=5),
     ];
     let hosts = hosts.map(|(target, ids)| (target, ids.map(Endpoint::Node).collect()));
-    let fired = Wording::new(scenario.topology()).with(hosts);
+    let fired = Wording::new(scenario.topology()).with(hosts).begun();
 
     let scheduled = &scenario.faults[0];
     format!(

@@ -171,16 +171,28 @@ impl Matrix {
     /// the latter. Entries of earlier runs are kept. Readers never see a partial file.
     ///
     /// # Errors
-    /// If a file cannot be written.
+    /// If a file cannot be written, or is one of the user.
     pub fn write(&self, out: &Path) -> Result<PathBuf, Error> {
         let data = out.join("matrix.json");
 
         // The slices of a soak end at the same time. Without locks, one may lose its entry.
         let _lock = fs::File::open(out).and_then(|dir| dir.lock().map(|()| dir));
 
-        // A file that is missing or unreadable counts as empty.
-        let older = fs::read(&data).unwrap_or_default();
-        let mut all: Self = serde_json::from_slice(&older).unwrap_or_default();
+        // With `--out .`, files of these names may be the user's own. Beside our index, a matrix
+        // that is unreadable counts as empty.
+        let index = out.join("index.html");
+        let has_own_index = fs::read_to_string(&index).is_ok_and(|page| report::is_document(&page));
+        let older = serde_json::from_slice::<Self>(&fs::read(&data).unwrap_or_default()).ok();
+        for (path, is_own) in [(&index, has_own_index), (&data, has_own_index || older.is_some())] {
+            if !is_own && path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0) {
+                return Err(Error::Usage(format!(
+                    "{} exists and is not a file of this program; move it, or give --out another \
+                     directory",
+                    path.display()
+                )));
+            }
+        }
+        let mut all = older.unwrap_or_default();
 
         for row in &self.rows {
             let is_same =
@@ -202,7 +214,6 @@ impl Matrix {
         text.push('\n');
         write_file(&data, &text)?;
 
-        let index = out.join("index.html");
         write_file(&index, &page::page(&all, out))?;
         Ok(index)
     }
@@ -303,6 +314,17 @@ mod tests {
             assert!(epoch.contains(cell), "{epoch}");
         }
         assert!(text.is_ascii() && !text.contains('?'));
+    }
+
+    #[test]
+    fn files_of_the_user_are_not_replaced() {
+        for name in ["index.html", "matrix.json"] {
+            let out = tempfile::tempdir().expect("a temporary directory");
+            fs::write(out.path().join(name), "mine").expect("there is room");
+
+            assert!(matrix("x", Outcome::Pass).write(out.path()).is_err());
+            assert_eq!(fs::read_to_string(out.path().join(name)).expect("it is there"), "mine");
+        }
     }
 
     #[test]

@@ -23,6 +23,10 @@ const SAMPLE: usize = 2000;
 /// of the others.
 const MARKED_MAX: usize = 8;
 
+/// If no message has the value: the numbers of messages that are marked before and after its add.
+const BEFORE_ADD: usize = 2;
+const AFTER_ADD: usize = 4;
+
 /// Adds the cause to the sentence of a violation, and marks the messages that show it.
 pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult) {
     // Only a complete record can show that a value was never sent.
@@ -46,6 +50,8 @@ pub(crate) fn explain(verdicts: &mut [(Check, Verdict)], result: &mut RunResult)
 /// A value that a client has added, and that a later read lacks.
 struct MissingValue {
     value: i64,
+    /// The node that has served the add.
+    source: u64,
     /// The node that has served the read.
     node: u64,
     /// From the invocation of the add to that of the read, in nanoseconds.
@@ -64,11 +70,12 @@ impl MissingValue {
             Witness::Node(_) => None,
         });
 
-        let (add, ..) = served.clone().find(|(invoke, ..)| !invoke.value.is_null())?;
+        let (add, source, _) = served.clone().find(|(invoke, ..)| !invoke.value.is_null())?;
         let (read, node, _) = served.next_back()?;
         let was_there =
             served.any(|(_, server, outcome)| server == node && outcome == EventKind::Ok);
-        Some(Self { value: add.value.as_i64()?, node, period: add.time..=read.time, was_there })
+        let period = add.time..=read.time;
+        Some(Self { value: add.value.as_i64()?, source, node, period, was_there })
     }
 
     /// Whether a message was sent in the period, and has the value outside the `ignored` fields.
@@ -117,11 +124,25 @@ fn follow(evidence: &Evidence, result: &mut RunResult) -> Option<String> {
     }
 
     if to_node.is_empty() && elsewhere.is_empty() {
+        mark_exchange(&missing, &mut result.messages);
         return Some(format!(
             "no message between the nodes has {value}, so it seems that none sent it"
         ));
     }
     describe_fate(&missing, &to_node)
+}
+
+/// Marks what the two nodes have told each other around the add, in place of the value.
+fn mark_exchange(missing: &MissingValue, messages: &mut [Message]) {
+    let (before, after): (Vec<_>, Vec<_>) = messages
+        .iter_mut()
+        .filter(|message| message.involves(missing.source) && message.involves(missing.node))
+        .partition(|message| message.sent < Some(*missing.period.start()));
+
+    let last = before.into_iter().rev().take(BEFORE_ADD);
+    for message in last.chain(after.into_iter().take(AFTER_ADD)) {
+        message.evidence = true;
+    }
 }
 
 /// Describes what happened to the messages that carried the value to the node that lacks it.

@@ -19,11 +19,16 @@ const SLOW_AFTER: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Least real time between two lines of all runs together, and the time of the last one.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const LINE_INTERVAL: Duration = Duration::from_secs(20);
 static LAST_LINE: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Removes a progress bar from the last line of a terminal. Its next tick draws it again.
 const ERASE_LINE: &str = "\r\x1b[2K";
+
+/// Postpones the next line. A command calls this when it shows some progress of its own.
+pub fn postpone_progress() {
+    *LAST_LINE.lock() = Some(Instant::now());
+}
 
 /// How far a run has come.
 pub(crate) struct Progress {

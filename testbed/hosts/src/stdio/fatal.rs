@@ -187,7 +187,8 @@ fn exit_advice(status: ExitStatus) -> &'static str {
 fn tracer_advice(error: &tracer::Error) -> &'static str {
     match error {
         tracer::Error::Loop { .. } => {
-            ". If the loop waits for another thread, let it sleep or block, or use --backend real"
+            ". If the loop waits for another thread, let it sleep or block, or pass --backend real \
+             to `run`, `test` or `soak`"
         }
         tracer::Error::TooMany(..) => ". Look for a loop or a recursion that starts them",
         _ => "",

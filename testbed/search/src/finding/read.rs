@@ -131,15 +131,10 @@ impl SavedFinding {
         trust::is_own(&self.manifest)
     }
 
-    /// Whether a soak of this scenario, with the same flags and in virtual time, has found it.
+    /// Whether it was found with the flags with which this scenario was read.
     #[must_use]
-    pub fn was_found_in(&self, scenario: &Scenario) -> bool {
-        let Manifest { finding, flags, real_time, .. } = &self.manifest;
-        finding.scenario == scenario.id
-            && finding.variant == scenario.label()
-            && finding.disk_model == scenario.disk_model
-            && *flags == Portable::of(scenario).flags
-            && real_time.is_none()
+    pub fn has_flags_of(&self, scenario: &Scenario) -> bool {
+        self.manifest.flags == Portable::of(scenario).flags
     }
 
     /// Name of the scenario whose run is recorded.

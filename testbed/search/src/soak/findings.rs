@@ -374,7 +374,7 @@ fn describe(shrunk: &ShrinkResult) -> Vec<String> {
         let wording = Wording::new(shrunk.scenario.topology());
         let mut beginnings = shrunk.result.events.iter().filter_map(FaultEvent::beginning);
         let sentence = match beginnings.find(|event| event.index == index) {
-            Some(event) => wording.dated(scheduled, event.time),
+            Some(event) => wording.dated(scheduled, event),
             None => wording.timed(scheduled),
         };
         lines.push(format!("  {sentence}"));

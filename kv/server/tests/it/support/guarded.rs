@@ -10,6 +10,7 @@ use kv::client::{Client, ClientConfig};
 use kv::config::{ClusterConfig, Timing};
 use kv::coordination::embedded::Embedded;
 use kv::credentials::Credentials;
+use kv::error::Outcome;
 use kv::fs::memory::MemoryFileSystem;
 use kv::node::Node;
 use kv::transport::GrpcTransport;
@@ -182,7 +183,8 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Checks that the nodes serve: writes a value and reads it again.
 pub(crate) async fn serves(client: &mut Client, key: &str) {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from_static(b"precious"));
-    client.set(key, value).await.ok().unwrap();
+    let outcome = client.set(key, value).await;
+    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
 }
 
 /// Checks that an acknowledged value is still there.

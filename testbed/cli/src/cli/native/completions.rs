@@ -10,8 +10,8 @@ use crate::cli::explain::Topic;
 use crate::cli::parser;
 
 /// Generates the script for a shell.
+#[expect(clippy::disallowed_methods, reason = "clap takes only static names")]
 pub(super) fn script(shell: Shell) -> String {
-    // clap takes only names that live as long as the program.
     let mut program = listed(Box::leak(Box::new(parser(None))));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "splitbrain", &mut script);
@@ -43,6 +43,7 @@ fn listed(command: &'static Command) -> Command {
 }
 
 /// A copy of an argument without its rules, which may refer to hidden ones.
+#[expect(clippy::disallowed_methods, reason = "clap takes only static names")]
 fn completed(command: &str, argument: &'static Arg) -> Arg {
     let topics: &[Topic] = match (command, argument.get_id().as_str()) {
         ("explain", "name") => &Topic::ALL,
@@ -54,6 +55,9 @@ fn completed(command: &str, argument: &'static Arg) -> Arg {
         _ => &[],
     };
     let mut names = Vec::from_iter(topics.iter().flat_map(|topic| topic.names(None)));
+    if argument.get_id() == "backend" && argument.get_possible_values().is_empty() {
+        names.extend(["virtual", "real", "local", "plain", "docker"].map(str::to_owned));
+    }
     names.retain(|name| !name.contains(' '));
 
     let mut values = argument.get_possible_values();

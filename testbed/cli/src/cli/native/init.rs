@@ -150,6 +150,12 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.symlink_metadata().is_ok()) {
         return Err(unwritable(path, &ErrorKind::AlreadyExists.into()));
     }
+    let is_written = |name: &str| files.iter().any(|(path, _)| path == Path::new(name));
+    for (new, rival) in [(SYSTEM_FILE, NODE_FILE), (NODE_FILE, SYSTEM_FILE)] {
+        if is_written(new) && Path::new(rival).exists() {
+            return Err(unwritable(rival.as_ref(), &ErrorKind::AlreadyExists.into()));
+        }
+    }
     let new_schema = schema_path.filter(|path| path.symlink_metadata().is_err());
     files.extend(new_schema.map(|path| (path, Format::System.schema().to_owned())));
 

@@ -13,6 +13,7 @@ use testbed::output::run_dir::write_file;
 use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
+use crate::cli::progress::postpone_lines_of_runs;
 use crate::cli::selection::saved_runs;
 use crate::cli::{print, runs_dir};
 use crate::project::{
@@ -141,6 +142,7 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
             if parts.len() == first {
                 print(&table.heading(milestone));
             }
+            postpone_lines_of_runs();
             let scored = match allowance.enforce(|| scorer.score(part, &parts)) {
                 Ok(scored) => scored,
                 Err(Unscored::OutOfTime) => return Ok(out_of_time(flags.time_limit)),

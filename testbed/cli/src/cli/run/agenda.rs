@@ -3,13 +3,15 @@
 use std::path::Path;
 
 use search::fit;
+use serde_json::json;
 use testbed::error::Error;
 use testbed::output::matrix::Row;
 use testbed::output::run_dir;
 use testbed::run::backend::Backend;
+use testbed::run::repeat::hash;
 use testbed::run::runner::Batch;
 use testbed::spec::scenario::{
-    Cost, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError, ScenarioFile,
+    Cost, Random, SEEDS_TO_SHOW_VIOLATION, Scenario, ScenarioError, ScenarioFile, suite,
 };
 use testbed::spec::system::{Source, Suite};
 
@@ -150,6 +152,8 @@ impl<'a> Agenda<'a> {
 
     /// Adds a scenario on all systems. A scenario that was named must run on one.
     fn add(&mut self, name: &str, systems: &[SelectedSystem]) -> Result<(), Error> {
+        let written = self.write_random(name, systems)?;
+        let name = written.as_deref().unwrap_or(name);
         let batches_before = self.batches.len();
         let mut first_error = None;
 
@@ -192,6 +196,29 @@ impl<'a> Agenda<'a> {
         }
     }
 
+    /// Writes the scenario `random` with only the chosen faults, if there is a choice, and returns
+    /// its path. The commands that replay its runs then need no flag for them.
+    fn write_random(
+        &self,
+        name: &str,
+        systems: &[SelectedSystem],
+    ) -> Result<Option<String>, Error> {
+        let Flags { faults, selection, run, .. } = self.flags;
+        let chosen = faults.as_ref().or(selection.default_faults.as_ref());
+        let Some(kinds) = chosen.filter(|_| name == "random") else { return Ok(None) };
+
+        // A mistake would otherwise be reported as one in the file.
+        for file in systems.iter().flat_map(|selected| selected.sut.find(name)) {
+            selection.check_faults(&file.scenario, kinds)?;
+        }
+
+        let shipped = suite::find(name).expect("it is built in").text;
+        let with_kinds = format!("[random]\nkinds = {}\n", json!(kinds));
+        let path = run.out_dir().join(format!("random-{}.toml", &hash(kinds)[..6]));
+        run_dir::write_file(&path, &shipped.replacen("[random]\n", &with_kinds, 1))?;
+        Ok(Some(path.display().to_string()))
+    }
+
     fn leave_out(&mut self, scenario: &str, system: String, why: &Error) {
         self.left_out.push(Row {
             scenario: scenario.to_owned(),
@@ -226,7 +253,10 @@ impl<'a> Agenda<'a> {
 
         if self.is_suite
             && !scenario.profile().is_built_in
-            && let Some(fault) = scenario.untolerated()
+            && let Some(fault) = match &self.flags.selection.default_faults {
+                Some(kinds) => Random::excluded(kinds, scenario),
+                None => scenario.untolerated(),
+            }
         {
             return Err(Error::Usage(format!(
                 "{} does not claim to tolerate {fault}",

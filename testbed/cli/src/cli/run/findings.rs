@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use checker::text::counted;
 use search::finding::{self, ORIGINAL, SavedFinding};
 use search::fit;
 use search::pool;
@@ -19,13 +20,12 @@ use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
 use testbed::run::stacks;
 use testbed::run::subject::Subject;
-use testbed::spec::scenario::Scenario;
 
 use super::Flags;
 use crate::cli::backend::backends;
 use crate::cli::finding::completed;
 use crate::cli::progress::Progress;
-use crate::cli::selection::{OutputFlags, SelectedSystem};
+use crate::cli::selection::{OutputFlags, SelectedSystem, Selection};
 use crate::cli::{Host, print};
 
 /// Tests all findings in the named directories. One that cannot be used does not stop the others.
@@ -91,28 +91,25 @@ pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error
     Ok(Report::of_cases(cases))
 }
 
-/// Tests a finding of an earlier soak, and prints the result. Returns it if the finding still
-/// fails. `allows` tells whether the soak could draw the faults of a scenario today.
+/// Tests a finding of an earlier soak, with none of its own flags. Returns its result if it still
+/// fails, and prints any result that says something. `is_thorough` adds new seeds to its own.
 ///
 /// Any other result is left to the search that follows, which has the last word.
 pub(in crate::cli) fn retest(
-    dir: &Path,
+    saved: SavedFinding,
     flags: &Flags,
     out: &Path,
-    allows: impl Fn(&Scenario) -> bool,
+    is_thorough: bool,
 ) -> Result<Option<Case>, Error> {
-    let test = FindingTest::open(None, &dir.to_string_lossy(), dir, flags)?;
-    for file in [test.saved.recorded_file(), &test.saved.manifest.test.file] {
-        if !allows(&test.saved.scenario(&test.selected.sut, file)?) {
-            return Ok(None);
-        }
-    }
+    let test = FindingTest::new(None, saved, &flags.selection, flags)?;
+    let seeds = (!is_thorough).then(Vec::new);
+    let Tested { case, breaks_promise, .. } =
+        FindingTest { seeds, ..test }.run(flags, Some(out))?;
 
-    let Tested { case, breaks_promise, .. } = test.run(flags, Some(out))?;
-    if case.outcome() == Some(Outcome::Fail) && !breaks_promise {
-        return Ok(None); // It is a known failure by now.
+    // A failure that breaks no promise has become a known one.
+    if breaks_promise || (is_thorough && case.outcome() != Some(Outcome::Fail)) {
+        print(&format!("{case}\n"));
     }
-    print(&format!("{case}\n"));
     Ok(breaks_promise.then_some(case))
 }
 
@@ -146,6 +143,8 @@ struct FindingTest {
     selected: SelectedSystem,
     /// Whether the argument is the file of the original scenario, which then runs too.
     wants_original: bool,
+    /// The new seeds, unless the finding's rate decides.
+    seeds: Option<Vec<u64>>,
     backend: Box<dyn Backend>,
 }
 
@@ -162,19 +161,36 @@ impl FindingTest {
     fn open(host: Host, argument: &str, dir: &Path, flags: &Flags) -> Result<Self, Error> {
         let saved = SavedFinding::open(dir)?;
         let selection = completed(host, argument, &saved, &flags.selection)?;
+        selection.note_other_node();
+
+        let wants_original = saved.file_named_by(argument) == ORIGINAL;
+        Ok(Self { wants_original, ..Self::new(host, saved, &selection, flags)? })
+    }
+
+    fn new(
+        host: Host,
+        saved: SavedFinding,
+        selection: &Selection,
+        flags: &Flags,
+    ) -> Result<Self, Error> {
         let output = OutputFlags { out: flags.run.out.clone(), keeps_data: false };
+        let selected = selection.system(host, &output)?;
+        if host.is_none() {
+            check_size(&saved, &selected)?;
+        }
 
         Ok(Self {
-            selected: selection.system(host, &output)?,
-            wants_original: saved.file_named_by(argument) == ORIGINAL,
-            backend: backends(host).of_finding(&saved, &selection)?,
+            selected,
+            wants_original: false,
+            seeds: flags.run.seeds.chosen().map(|seeds| seeds.iter().collect()),
+            backend: backends(host).of_finding(&saved, selection)?,
             saved,
         })
     }
 
     /// Runs the test, and saves a run that fails in `out`.
     fn run(self, flags: &Flags, out: Option<&Path>) -> Result<Tested, Error> {
-        let Self { saved, selected, wants_original, backend } = self;
+        let Self { saved, selected, wants_original, seeds, backend } = self;
         let backend = &*backend;
 
         let read = |file: &str| {
@@ -202,7 +218,7 @@ impl FindingTest {
             manifest: &saved.manifest,
             recorded: recorded.into_iter().map(read).collect::<Result<_, _>>()?,
             scenario: read(&saved.manifest.test.file)?,
-            seeds: flags.run.seeds.chosen().map(|seeds| seeds.iter().collect()),
+            seeds,
             jobs: pool::jobs(backend, flags.run.jobs),
             progress: &count_run,
         };
@@ -233,6 +249,25 @@ impl FindingTest {
         });
         Ok(Tested { case, row, breaks_promise })
     }
+}
+
+/// Refuses a finding of `random` whose cluster has a size that the system no longer has. A scenario
+/// keeps its size, so its failure would say nothing about the system as it is now.
+fn check_size(saved: &SavedFinding, selected: &SelectedSystem) -> Result<(), Error> {
+    let is_random = saved.manifest.finding.scenario.split('.').next() == Some("random");
+    let (true, Ok(today)) = (is_random, selected.find_one("random")) else { return Ok(()) };
+
+    let nodes = saved.scenario(&selected.sut, ORIGINAL)?.cluster.nodes;
+    let sizes = &today.scenario.variant().sizes;
+    if nodes == today.scenario.cluster.nodes || sizes.iter().any(|size| *size.get_ref() == nodes) {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "it was found with {}, but the system now has {}; delete the finding, or pass --nodes \
+         {nodes}",
+        counted(nodes.into(), "node"),
+        today.scenario.cluster.nodes
+    )))
 }
 
 /// Saves a run with its page, and returns the lines that lead to it.

@@ -1,10 +1,12 @@
 //! The system in the working directory, for a command line that names none.
 
 use std::fs;
+use std::num::NonZero;
 use std::path::Path;
 
 use serde::Deserialize;
 use testbed::error::Error;
+use testbed::spec::scenario::{Random, Scenario};
 use testbed::workload::WorkloadKind;
 
 use super::{Selection, fault_name};
@@ -24,9 +26,28 @@ struct NodeFile {
     /// The program, and its arguments.
     run: Vec<String>,
     workload: String,
-    nodes: Option<u16>,
-    /// The faults of a soak.
+    nodes: Option<NonZero<u16>>,
+    /// The faults that it must survive.
     faults: Option<Vec<String>>,
+}
+
+impl NodeFile {
+    fn read() -> Result<Self, Error> {
+        let text = fs::read_to_string(NODE_FILE).map_err(invalid)?;
+        let file: Self = toml::from_str(&text).map_err(invalid)?;
+
+        if file.run.is_empty() {
+            return Err(invalid("`run` is empty; name the program of the node"));
+        }
+        if file.faults.as_ref().is_some_and(Vec::is_empty) {
+            return Err(invalid("`faults` is empty; to test without faults, use `run no-faults`"));
+        }
+        Ok(file)
+    }
+}
+
+fn invalid(why: impl ToString) -> Error {
+    Error::Usage(format!("{NODE_FILE}: {}", why.to_string().trim_end()))
 }
 
 /// The Compose file in the working directory, if there is one.
@@ -37,6 +58,7 @@ pub(in crate::cli) fn compose_file() -> Option<&'static str> {
 impl Selection {
     /// Adds the system in the working directory, unless the flags name what to test.
     pub(in crate::cli) fn or_found_here(mut self, host: Host) -> Result<Self, Error> {
+        self = self.with_named_node_file()?;
         if host.is_some() || self.names_system() {
             return Ok(self);
         }
@@ -58,30 +80,60 @@ impl Selection {
                      with --system or --bin"
                 )));
             }
-            (None, true) => self
-                .add_node_file()
-                .map_err(|why| Error::Usage(format!("{NODE_FILE}: {}", why.trim_end())))?,
+            (None, true) => self.add_node_file()?,
             (file, false) => self.system.extend(file.or_else(compose_file).map(str::to_owned)),
         }
         Ok(self)
     }
 
-    /// Takes from `node.toml` what the command line leaves open.
-    fn add_node_file(&mut self) -> Result<(), String> {
-        let text = fs::read_to_string(NODE_FILE).map_err(|error| error.to_string())?;
-        let file: NodeFile = toml::from_str(&text).map_err(|error| error.to_string())?;
+    /// Reads `node.toml` if `--system` names it. A system file may have that name, too.
+    pub(in crate::cli) fn with_named_node_file(mut self) -> Result<Self, Error> {
+        if self.system == [NODE_FILE] && NodeFile::read().is_ok() {
+            self.system.clear();
+            self.add_node_file()?;
+        }
+        Ok(self)
+    }
 
-        let (program, arguments) =
-            file.run.split_first().ok_or("`run` is empty; name the program of the node")?;
+    /// Says so if the flags of a finding name another program than `node.toml` does.
+    pub(in crate::cli) fn note_other_node(&self) {
+        let (Some(program), Ok(file)) = (&self.program.bin, NodeFile::read()) else { return };
+        let tested = [std::slice::from_ref(program), &self.command.arguments].concat();
+        if tested != file.run {
+            eprintln!(
+                "note: this tests `{}`, although {NODE_FILE} names `{}`; add -s {NODE_FILE} for that",
+                tested.join(" "),
+                file.run.join(" ")
+            );
+        }
+    }
+
+    /// Checks that a scenario can draw the faults of `--faults` or of `node.toml`.
+    pub(in crate::cli) fn check_faults(
+        &self,
+        scenario: &Scenario,
+        kinds: &[String],
+    ) -> Result<(), Error> {
+        let source =
+            if self.default_faults.as_deref() == Some(kinds) { NODE_FILE } else { "--faults" };
+        Random::check_drawable(scenario, kinds)
+            .map_err(|problem| Error::Usage(format!("{source}: {problem}")))
+    }
+
+    /// Takes from `node.toml` what the command line leaves open.
+    fn add_node_file(&mut self) -> Result<(), Error> {
+        let file = NodeFile::read()?;
+        let (program, arguments) = file.run.split_first().expect("`read` has checked it");
+        self.has_node_file = true;
         self.program.bin = Some(program.clone());
         self.command.arguments = arguments.to_vec();
 
         if self.workload.is_none() {
             let workload = WorkloadKind::load(&file.workload, Path::new(""));
-            self.workload = Some(workload.map_err(|error| error.to_string())?);
+            self.workload = Some(workload.map_err(invalid)?);
         }
         if self.parameters().iter().all(|(name, _)| name != "nodes") {
-            self.nodes = file.nodes;
+            self.nodes = file.nodes.map(NonZero::get);
         }
         self.default_faults =
             file.faults.map(|names| names.iter().flat_map(|name| fault_name(name)).collect());

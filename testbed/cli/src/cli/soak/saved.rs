@@ -3,20 +3,22 @@
 //! A search may not come upon a rare bug again. Without this step, it would pass although the user
 //! has fixed nothing.
 
-use checker::text::counted;
+use checker::text::{counted, quoted};
 use search::finding::{self, SavedFinding};
 use search::soak::Config;
 use testbed::error::Error;
 use testbed::judge::{Judgement, Outcome};
 use testbed::output::report::{Case, Report};
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{Random, Scenario};
+use testbed::spec::scenario::{Random, Scenario, SystemUnderTest};
 
 use super::SoakFlags;
 use crate::cli::Host;
 use crate::cli::run::{self, findings};
 
-/// Tests the findings that soaks with the same flags have saved, and returns those that fail.
+/// Tests the saved findings of the soak's system, and returns those that fail.
+///
+/// They run with the flags of this soak, so each failure is one that its search could find, too.
 pub(super) fn still_failing(
     host: Host,
     flags: &SoakFlags,
@@ -30,31 +32,77 @@ pub(super) fn still_failing(
         return Ok(Vec::new());
     }
 
-    // The user may have given up on a fault since, and its failures no longer count.
-    let allows = |scenario: &Scenario| match &flags.faults {
-        Some(kinds) => scenario.faults.iter().all(|scheduled| Random::includes(kinds, scheduled)),
-        None => scenario.untolerated().is_none(),
-    };
-    let run_flags =
-        run::Flags::of_soak(flags.selection.clone(), flags.out.clone(), flags.jobs, flags.limit);
-
     let mut failing = Vec::new();
-    for dir in finding::discover(&config.out) {
-        let Ok(saved) = SavedFinding::open(&dir) else { continue };
-        if !config.scenarios.iter().any(|file| saved.was_found_in(&file.scenario)) {
-            continue;
-        }
-
-        match findings::retest(&dir, &run_flags, &config.out, allows) {
+    for dir in finding::discover(&config.out).into_iter().filter(|dir| *dir != config.out) {
+        match SavedFinding::open(&dir).and_then(|saved| retest(saved, flags, config)) {
             Ok(case) => failing.extend(case),
             Err(Error::Interrupted) => return Err(Error::Interrupted),
-            Err(error) => eprintln!("note: {} cannot be tested again: {error}", dir.display()),
+            Err(error) => {
+                let dir = quoted(&dir.to_string_lossy());
+                eprintln!("note: the finding {dir} is not tested again: {error}");
+            }
         }
         if !failing.is_empty() && flags.ends_at_failure() {
             break;
         }
     }
     Ok(failing)
+}
+
+/// Tests one finding, unless it is about another system or workload. Returns it if it fails.
+///
+/// # Errors
+/// Says why it does not fit the soak.
+fn retest(saved: SavedFinding, flags: &SoakFlags, config: &Config) -> Result<Option<Case>, Error> {
+    let mut scenarios = config.scenarios.iter().map(|file| &file.scenario);
+    let Some(first) = scenarios.clone().find(|own| own.label() == saved.manifest.finding.variant)
+    else {
+        return Ok(None);
+    };
+
+    // A flag may have named the workload, which must not replace that of the finding.
+    let sut = SystemUnderTest {
+        workload: first
+            .sut
+            .workload
+            .clone()
+            .filter(|kind| kind.file().is_some() || first.command().is_some()),
+        ..first.sut.clone()
+    };
+    let recorded = saved.scenario(&sut, saved.recorded_file())?;
+    let Some(own) = scenarios.find(|own| own.workload.kind.name() == recorded.workload.kind.name())
+    else {
+        return Ok(None);
+    };
+
+    let tested = saved.scenario(&sut, &saved.manifest.test.file)?;
+    let misfit = [recorded, tested].iter().find_map(|scenario| misfit(scenario, own, flags));
+    if let Some(why) = misfit.or(saved.manifest.real_time.as_ref().map(|_| "real time".into())) {
+        return Err(Error::Usage(format!("it needs {why}, which this soak leaves out")));
+    }
+
+    // New seeds say little after a change of the flags, or if the bug's rate is not known.
+    let is_thorough = saved.has_flags_of(own) && saved.manifest.test.rate.failed > 0;
+    let run_flags =
+        run::Flags::of_soak(flags.selection.clone(), flags.out.clone(), flags.jobs, flags.limit);
+    findings::retest(saved, &run_flags, &config.out, is_thorough)
+}
+
+/// What a saved scenario has, and the soak's `own` could not. The user may have given up on a fault
+/// since, and then its failures no longer count.
+fn misfit(saved: &Scenario, own: &Scenario, flags: &SoakFlags) -> Option<String> {
+    if saved.disk_model() != own.disk_model() {
+        return Some(format!("the disk model {}", saved.disk_model()));
+    }
+    if saved.judged().unwrap_or_default() != own.judged().unwrap_or_default() {
+        return Some("another value of --judge".to_owned());
+    }
+
+    let fault = match &flags.faults {
+        Some(kinds) => Random::excluded(kinds, saved),
+        None => saved.untolerated(),
+    };
+    fault.map(|name| format!("the fault {name}"))
 }
 
 /// The report of a soak that has ended at these findings.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use search::fit;
 use testbed::error::Error;
 use testbed::run::backend::Backend;
-use testbed::spec::scenario::{Capability, Draws, Random, ScenarioFile};
+use testbed::spec::scenario::{Capability, Draws, ScenarioFile};
 
 use super::SoakFlags;
 use crate::cli::run::agenda::adjust_rate;
@@ -98,8 +98,7 @@ fn read(
     adjust_rate(&mut scenario, backend);
 
     if let Some(kinds) = &flags.faults {
-        Random::check_drawable(&scenario, kinds)
-            .map_err(|problem| usage(&format!("--faults: {problem}")))?;
+        flags.selection.check_faults(&scenario, kinds)?;
         let Draws::Random(random) = &mut draws else {
             return Err(usage(&format!("{name} has faults of its own; remove --faults")));
         };

@@ -2,7 +2,7 @@
 
 use checker::text::{counted, printable};
 
-use super::BatchSummary;
+use super::{BatchSummary, Tally};
 use crate::problem::listed;
 use crate::workload::Check;
 
@@ -65,6 +65,9 @@ impl BatchSummary {
     fn add_guarantees(&self, lines: &mut Vec<String>) {
         let mut reported = Vec::new();
         for tally in self.guarantees.iter().filter(|tally| tally.is_worth_a_line()) {
+            if self.repeats_a_loss(tally) {
+                continue;
+            }
             lines.push(tally.sentence(self.seeds));
 
             // Several checks may give the same reason.
@@ -86,6 +89,17 @@ impl BatchSummary {
                 }
             }
         }
+    }
+
+    /// Whether the check `set` would only say again what `no_lost_write` says.
+    fn repeats_a_loss(&self, tally: &Tally) -> bool {
+        let is_loss = tally.guarantee.name() == "set"
+            && tally.why.as_ref().is_some_and(|why| why.starts_with("lost:"));
+        is_loss
+            && self.guarantees.iter().any(|other| {
+                other.guarantee.name() == "no_lost_write"
+                    && (&other.violating, other.expected) == (&tally.violating, tally.expected)
+            })
     }
 
     /// Lists what holds in every run, and the promises on which the runs say nothing.

@@ -195,7 +195,7 @@ pub(super) struct Workload {
     /// How many times slower than usual the system reacts. Saved runs have it; default 1.
     pub(super) pace: Option<Spanned<u32>>,
     /// Time after the last fault within which the system must serve, and have all its data; default
-    /// that of the system.
+    /// the system's.
     pub(super) recovery_timeout: Option<Spanned<HumanDuration>>,
     /// Maximum time that clients may wait for a write while enough members are healthy; default
     /// the system's failure_detection + deadline + 2 s.

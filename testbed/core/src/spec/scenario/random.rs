@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::change::{ROLLBACK, UPGRADE};
 use super::fault::lookup::is_tolerated;
-use super::{Dimension, DiskFault, FaultKind, Scenario, ScheduledFault, StepFault};
+use super::{Dimension, DiskFault, FaultKind, Scenario, StepFault};
 use crate::name::Name;
 use crate::problem::{Problem, choices};
 use crate::spec::system::ArgumentKind;
@@ -76,17 +76,21 @@ impl Random {
 
         if let Some(unknown) = kinds.iter().find(|kind| !known.contains(kind)) {
             let allowed = choices(if unknown == "crash" { "kill" } else { unknown }, &known);
-            let message = format!("\"{unknown}\" is not a random fault; these are: {allowed}");
+            let message =
+                format!("cannot inject \"{unknown}\" at random; the faults are {allowed}");
             return Err(Problem::Invalid(message));
         }
         Ok(())
     }
 
-    /// Whether a fault is among these [`Random::kinds`], or comes with one of them.
+    /// The name of a scenario's first fault that is not among these [`Random::kinds`], and does not
+    /// come with one of them.
     #[must_use]
-    pub fn includes(kinds: &[String], scheduled: &ScheduledFault) -> bool {
-        let listed = kinds.iter().map(|kind| toml::Spanned::new(0..0, kind.clone()));
-        is_tolerated(&scheduled.fault.name(), Some(&Vec::from_iter(listed)))
+    pub fn excluded(kinds: &[String], scenario: &Scenario) -> Option<String> {
+        let listed =
+            Vec::from_iter(kinds.iter().map(|kind| toml::Spanned::new(0..0, kind.clone())));
+        let mut names = scenario.faults.iter().map(|scheduled| scheduled.fault.name());
+        names.find(|name| !is_tolerated(name, Some(&listed)))
     }
 
     /// Names of these kinds in `tolerates`, where each disk fault has its own.

@@ -29,8 +29,7 @@ pub struct Client {
     #[serde(default, deserialize_with = "requests")]
     pub operations: Option<Vec<&'static str>>,
     /// Who must answer the final reads: `all`, or only the `leader`. With `[events]`, the default
-    /// is
-    /// `leader`.
+    /// is `leader`.
     pub serves: Option<Serves>,
     /// Whether a node may lack data for a while after healing. Default: yes, unless the system has
     /// `[events]`, or lists `linearizable` or `strict-serializable` among its promises.
