@@ -164,7 +164,8 @@ pub(crate) fn diagram(run: &Run, lanes: &[NodeLane], finding: &Finding) -> Optio
         .collect();
 
     let shard = finding.shard.unwrap_or(0);
-    let mut arrows: Vec<Arrow> = evidence.iter().copied().flat_map(requests).collect();
+    let mut arrows: Vec<Arrow> =
+        evidence.iter().copied().flat_map(|operation| requests(operation, lanes)).collect();
     let first_message = arrows.len();
     arrows.extend(
         selection::select(&of_shard, &evidence, first..=last)
@@ -201,7 +202,7 @@ pub(crate) fn ending(run: &Run, lanes: &[NodeLane]) -> Option<Diagram> {
 
     let last_operations = run.operations.iter().rev().take(UNANSWERED_MAX);
     let unanswered = Vec::from_iter(last_operations.filter(|operation| {
-        operation.outcome() != EventKind::Ok && period.contains(&operation.start)
+        operation.outcome() != EventKind::Ok && period.contains(&operation.end)
     }));
     of_traffic(run, lanes, &unanswered, period)
 }
@@ -224,7 +225,7 @@ fn of_traffic(
     sample.add_late(&period);
     for operation in evidence {
         sample.add_operation(operation);
-        arrows.extend(requests(operation));
+        arrows.extend(requests(operation, lanes));
     }
 
     let changes = run.claims.iter().filter(|claim| {
@@ -272,11 +273,14 @@ fn add_faults(run: &Run, arrows: &mut Vec<Arrow>) {
 }
 
 /// The request of an operation, and its reply.
-fn requests(operation: &RecordedOperation) -> Vec<Arrow> {
+fn requests(operation: &RecordedOperation, lanes: &[NodeLane]) -> Vec<Arrow> {
     let invoke = &operation.invoke;
     let last = operation.last();
-    let Some(node) = last.node else {
-        return Vec::new();
+
+    // Only a completion names the node.
+    let node = match (last.node, lanes) {
+        (Some(node), _) | (None, &[NodeLane { node, .. }]) => node,
+        (None, _) => return Vec::new(),
     };
 
     let mut request = format!("{} {}", invoke.f, operation.key()).trim_end().to_owned();
@@ -296,6 +300,10 @@ fn requests(operation: &RecordedOperation) -> Vec<Arrow> {
     let client = Column::Client(operation.client());
     let node = Column::Node(node);
     let request = Arrow::of_evidence(&client, &node, operation.start, &request);
+    if operation.completion.is_none() {
+        return vec![request];
+    }
+
     let mut reply = Arrow::of_evidence(&node, &client, operation.end, &reply);
     if operation.outcome() == EventKind::Info {
         reply.end = None;

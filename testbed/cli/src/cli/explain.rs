@@ -114,7 +114,7 @@ fn index(host: Host) -> String {
     }
     format!(
         "{text}\n`{program} explain NAME` explains any of these names, a field of a file, or an \
-         anomaly such as G-single.\nFor a scenario or a system, it prints the file.\n"
+         anomaly\nsuch as G-single. For a scenario or a system, it prints the file.\n"
     )
 }
 

@@ -83,7 +83,7 @@ fn flag_of_simulator(command: &str, flag: Arg) -> Arg {
         ("run", "runs") => {
             flag.help("Make N runs, with consecutive seeds [default: 100, or 3 for a suite]")
         }
-        (_, "variant") => flag.visible_alias("fencing").alias(None),
+        (_, "variant") => flag.alias(None).visible_alias("fencing"),
         ("soak", "commit") => flag.help(
             "Record this commit in findings [default: HEAD of the clone, or the version of an \
              installed program]",
@@ -108,7 +108,8 @@ pub(super) fn shortened(command: Command) -> Command {
     command.mut_subcommands(shortened).mut_args(|flag| {
         let Some(long) = flag.get_long() else { return flag };
         let is_in = |flags: &str| flags.split(' ').any(|listed| listed == long);
-        let is_rare = common.is_some_and(|common| !is_in(common));
+        let is_fencing = flag.get_visible_aliases().is_some_and(|names| names.contains(&"fencing"));
+        let is_rare = common.is_some_and(|common| !is_in(common)) && !is_fencing;
 
         if name == "test" && is_in(OF_MAELSTROM) {
             return flag.hide(false).hide_short_help(is_rare).help_heading("Maelstrom's options");
