@@ -105,7 +105,8 @@ fn plant_all(root: &Path) -> anyhow::Result<(Programs, BTreeMap<String, String>)
 }
 
 /// Searches for the named bugs, or for all, and prints a table. A bug that its scenario does not
-/// find is searched with `seeds` seeds of the whole suite.
+/// find is searched with `seeds` seeds of the whole suite. With no seeds, the searches of the
+/// models are left out, too.
 ///
 /// # Errors
 /// Names the bugs that have a scenario and are not found. A patch that no longer applies is only
@@ -157,7 +158,7 @@ pub(crate) fn score(root: &Path, names: &[String], seeds: u64) -> anyhow::Result
         stale.len()
     );
 
-    if names.is_empty() {
+    if names.is_empty() && seeds > 0 {
         score_models(&programs)?;
     }
     ensure!(lost.is_empty(), "these bugs are no longer found: {}", lost.join(", "));
@@ -166,7 +167,7 @@ pub(crate) fn score(root: &Path, names: &[String], seeds: u64) -> anyhow::Result
 
 /// Searches for the bugs of the models, and prints the rows that their tests write.
 fn score_models(programs: &Programs) -> anyhow::Result<()> {
-    let arguments = ["--show-output", "found::every"];
+    let arguments = ["--show-output", "--include-ignored", "found::every"];
     let models = programs.run(Target::MODEL_BUGS, &arguments, &[], MODELS_TIMEOUT)?;
 
     println!("\n| bug | rule | result |\n|---|---|---|");

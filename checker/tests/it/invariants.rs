@@ -244,7 +244,7 @@ fn invariants_agree_with_their_definitions() {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn invariants_agree_with_their_definitions_on_many_histories() {
     compare_sets(20_000);
     compare_counters(20_000);

@@ -182,7 +182,7 @@ fn hostile_projects_have_no_points_and_reach_nothing() {
 }
 
 #[test]
-#[ignore = "long, needs bubblewrap"]
+#[ignore = "nightly, needs bubblewrap"]
 fn reports_have_seeds_of_their_own_and_nodes_are_hermetic() {
     let class = Class::new();
     for student in ["ada", "bob"] {
@@ -204,7 +204,7 @@ fn reports_have_seeds_of_their_own_and_nodes_are_hermetic() {
 }
 
 #[test]
-#[ignore = "long, needs bubblewrap"]
+#[ignore = "nightly, needs bubblewrap"]
 fn the_starter_in_rust_builds_without_a_network() {
     let class = Class::new();
     for file in ["project.toml", "Cargo.toml.in", "src/main.rs", "src/node.rs"] {

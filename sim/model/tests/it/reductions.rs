@@ -58,7 +58,7 @@ fn situations(bounds: Bounds) -> BTreeSet<Situation> {
 }
 
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn replaced_disk_with_and_without_reductions_reaches_the_same_situations() {
     let bounds = Bounds {
         voters: 2,

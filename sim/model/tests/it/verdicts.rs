@@ -78,7 +78,7 @@ fn what_is_left_out_changes_no_verdict() {
 
 /// The second disk may be replaced before the first is repaired.
 #[test]
-#[ignore = "long"]
+#[ignore = "nightly"]
 fn two_replaced_disks_lose_no_write() {
     let bounds = TINY.with(Budget { replaced_disks: 2, ..TINY.budget });
     assert!(holds(bounds).contains(&Milestone::Repaired.name()));

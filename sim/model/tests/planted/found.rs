@@ -14,6 +14,7 @@ use crate::catalogue::{self, explored, with};
 
 /// `cargo xtask score` prints the rows.
 #[test]
+#[ignore = "nightly"]
 fn every_planted_bug_is_found() {
     let mut missed = Vec::new();
     for bug in catalogue::bugs() {
@@ -32,6 +33,7 @@ fn every_planted_bug_is_found() {
 
 /// Every limit is so small that a correct protocol holds within it (`tests/it/resharding.rs`).
 #[test]
+#[ignore = "nightly"]
 fn every_planted_bug_of_resharding_is_found() {
     let mut missed = Vec::new();
     for (name, rule, limits) in catalogue::resharding_bugs() {

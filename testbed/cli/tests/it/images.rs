@@ -219,7 +219,7 @@ services:
 }
 
 #[test]
-#[ignore = "long, needs images"]
+#[ignore = "nightly, needs images"]
 fn archives_and_registries_need_no_docker() {
     let site = site(&["redis"]);
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();

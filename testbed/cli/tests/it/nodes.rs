@@ -110,7 +110,7 @@ fn wrong_nodes_fail_with_an_explanation_and_a_page() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn stricter_checks_count_only_with_strict() {
     let site = site();
     let gaps = [

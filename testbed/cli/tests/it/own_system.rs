@@ -31,7 +31,7 @@ fn is_not_tested(system: &str, parts: &[&str]) {
 }
 
 #[test]
-#[ignore = "long, needs Python"]
+#[ignore = "nightly, needs Python"]
 fn every_workload_holds_with_a_right_client_and_finds_lost_writes() {
     let system = format!(
         "promises = ['linearizable', 'set', 'serializable']\n[parameters]\nbug = 'none'\n{SERVER}\

@@ -156,7 +156,7 @@ fn a_store_that_hides_its_leader_does_not_escape_the_faults() {
 }
 
 #[test]
-#[ignore = "long, needs virtual time"]
+#[ignore = "nightly, needs virtual time"]
 fn a_search_ends_with_a_run_that_repeats() {
     let site = solved();
     replace(

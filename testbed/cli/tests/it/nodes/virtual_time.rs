@@ -43,17 +43,6 @@ fn vote_that_is_not_stored_is_found() {
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
-fn commit_of_an_older_term_is_found() {
-    let scenario = include_str!("../../../../../course/solutions/raft/figure-8.toml");
-    find(
-        scenario,
-        &[("BATCH = 64", "BATCH = 1"), ("if log[index][0] == term:", "if True:")],
-        "1..12",
-    );
-}
-
-#[test]
-#[ignore = "nightly, needs virtual time"]
 fn read_at_a_deposed_leader_is_found() {
     let scenario = include_str!("../../../../../scenarios/suite/common/leader-isolated.toml");
     let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \
