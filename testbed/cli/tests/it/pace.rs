@@ -50,7 +50,10 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program)
 
     for factor in ["1", "30"] {
         let correct = patched(source, slower).replace("FACTOR", factor);
-        soak(&correct, 10).assert(0, &[]);
+
+        // A pass needs each main kind of fault, which few seeds may lack.
+        let mut soaks = [10, 30].into_iter().map(|runs| soak(&correct, runs));
+        soaks.find(|ended| ended.code != 3).expect("a soak is conclusive").assert(0, &[]);
 
         let broken = soak(&patched(&correct, bug), 30);
         let is_found = broken.failed_checks.iter().any(|check| checks.contains(&&**check));
