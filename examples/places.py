@@ -111,7 +111,7 @@ def count_same(name, origin, places):
     """The number of a program's replays that have the history of their run."""
     found = same = 0
     for seed in range(1, SEEDS_MAX):
-        verdict, history, logs = origin.splitbrain(f"run --keep-all --seed {seed} {PROGRAMS[name]}")
+        verdict, history, logs = origin.splitbrain(f"run --keep all --seed {seed} {PROGRAMS[name]}")
         if not verdict["failed_checks"]:
             continue
 

@@ -127,7 +127,7 @@ def first_failure(mutant, options, parts):
 
         for part in parts:
             command = [options.splitbrain, "project", "score", str(mutant.stage), "--part", part]
-            command += ["--first-seed", str(options.seed), "--shrink-for", "0s", "--out", "runs"]
+            command += ["--seed", str(options.seed), "--shrink-for", "0s", "--out", "runs"]
             ended = subprocess.run(command, cwd=project, capture_output=True, text=True)
             if ended.returncode == 1:
                 [score] = json.loads(Path(project, "runs/score.json").read_text())["parts"]

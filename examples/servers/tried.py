@@ -78,7 +78,7 @@ def measure(entry, directory):
     scenario = "kill-node.toml" if is_runtime(entry) else "kill.toml"
 
     # This comes first, since it also fills the cache of `setup`.
-    shell(f"splitbrain repeats {scenario} --seeds 1..1 {entry['flags']}", **options)
+    shell(f"splitbrain repeats {scenario} --seed 1 --runs 1 {entry['flags']}", **options)
     before = processor_time()
     shell(f"splitbrain run {scenario} --seed 1 {entry['flags']}", **options)
     cost = f"{processor_time() - before:.1f} s"

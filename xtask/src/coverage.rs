@@ -103,7 +103,8 @@ fn run_seeds(program: &Path, seeds: u64) -> anyhow::Result<(Vec<PathBuf>, bool)>
         let profile = program.with_file_name(format!("{first}.profraw"));
         let mut command = Command::new(program);
         command.args(["run", "random", "--fencing", "epoch", "--jobs", "1"]);
-        command.arg(format!("--seeds={first}..{}", seeds.min(first + share - 1)));
+        command.arg(format!("--seed={first}"));
+        command.arg(format!("--runs={}", share.min(seeds - first + 1)));
         command.arg(format!("--out=runs/coverage-{first}"));
         running.push(command.env("LLVM_PROFILE_FILE", &profile).spawn()?);
         profiles.push(profile);

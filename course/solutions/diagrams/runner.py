@@ -33,7 +33,7 @@ def record(mistake, scenario, seed, options):
         for name, text in sources.items():
             Path(temporary, name).write_text(text)
 
-        command = [options.splitbrain, "run", scenario, "--seed", str(seed), "--keep-all"]
+        command = [options.splitbrain, "run", scenario, "--seed", str(seed), "--keep=all"]
         command += ["--bin", sys.executable, "--", f"stage{mistake['stage']}.py"]
         result = subprocess.run(command, cwd=temporary, capture_output=True, text=True)
 

@@ -2,7 +2,7 @@
 //!
 //! A report names the seed of its failing run, so that the student can repeat it. That seed must
 //! be of no use for another submission. So each one gets its own first seed: a keyed hash
-//! (SipHash-2-4) of its files and of `--first-seed`. The key is random, since a student could
+//! (SipHash-2-4) of its files and of `--seed`. The key is random, since a student could
 //! otherwise try all small numbers until one gives the seed in the report.
 
 use std::fs::{self, File};

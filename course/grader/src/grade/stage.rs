@@ -109,7 +109,7 @@ impl Grader<'_> {
         } else {
             score = process::limited(project, "sh".as_ref());
             score.args(with_stderr).arg(program);
-            score.args(["project", "score", stage, "--first-seed", &seed, "--out"]).arg(out);
+            score.args(["project", "score", stage, "--seed", &seed, "--out"]).arg(out);
         }
 
         score.arg(format!("--time-limit={}s", limit.as_secs()));

@@ -45,10 +45,8 @@ impl Class {
         let path = format!("{}:/usr/bin:/bin", Path::new(LAB).parent().unwrap().display());
         let mut command = Command::new(LAB);
         command.arg("grade").args(arguments).current_dir(&self.0).env("PATH", path);
-        let output = command
-            .args(["submissions", "--out", "scores", "--first-seed", SEED])
-            .output()
-            .unwrap();
+        let output =
+            command.args(["submissions", "--out", "scores", "--seed", SEED]).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
         let read =
@@ -219,7 +217,7 @@ fn without_isolation_the_grader_refuses_to_start() {
     let class = Class::new();
     class.submit("ada", "project.toml", "");
     let mut command = Command::new(LAB);
-    command.args(["grade", "stage-1", "submissions", "--out", "scores", "--first-seed", SEED]);
+    command.args(["grade", "stage-1", "submissions", "--out", "scores", "--seed", SEED]);
     let output = command.current_dir(&class.0).env("PATH", "/nowhere").output().unwrap();
     assert!(
         !output.status.success()

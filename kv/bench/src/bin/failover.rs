@@ -78,7 +78,7 @@ impl Options {
             let mut run = Command::new(&self.splitbrain);
             run.arg("run").arg(&scenario).args(["--system", &format!("{system}:{variant}")]);
             run.args(["--backend", "local"]);
-            output(run.args(settings).args(["--seed", "1", "--keep-all", "--out"]).arg(&runs))?;
+            output(run.args(settings).args(["--seed", "1", "--keep=all", "--out"]).arg(&runs))?;
 
             let times = outages(&runs.join(format!("local/{name}/{system}-{variant}/1")))?;
             let [shortest, median, longest] =

@@ -120,7 +120,7 @@ impl Solution {
 fn score(site: &Site, arguments: &str) -> Ended {
     let seed = std::env::var("PROJECT_SEED").unwrap_or_else(|_| "1".to_owned());
     // The build of the tests is hardly optimized.
-    let flags = format!("--first-seed {seed} --shrink-for 0s --time-limit 15m");
+    let flags = format!("--seed {seed} --shrink-for 0s --time-limit 15m");
     site.line(&format!("project score {arguments} {flags}"))
 }
 
