@@ -65,6 +65,14 @@ struct Graded {
     text: String,
 }
 
+/// The grader cannot start itself as a child process. That says nothing about a submission.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the grader cannot run its own program, perhaps because a build has replaced it; repeat the \
+     command to grade the remaining submissions"
+)]
+struct ChildFailed;
+
 impl Graded {
     /// The result of a submission that cannot be scored: no points.
     fn rejected(error: &anyhow::Error) -> Self {
@@ -149,7 +157,10 @@ fn grade_students(
             continue;
         }
         let start = Instant::now();
-        let graded = score(directory).unwrap_or_else(|error| Graded::rejected(&error));
+        let graded = match score(directory) {
+            Err(error) if error.is::<ChildFailed>() => return Err(ChildFailed.into()),
+            graded => graded.unwrap_or_else(|error| Graded::rejected(&error)),
+        };
 
         // The row is written last, since it marks the student as done.
         fs::write(flags.out.join(format!("{id}.txt")), &graded.text)?;

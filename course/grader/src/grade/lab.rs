@@ -8,7 +8,7 @@ use std::process::Stdio;
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::{Graded, Grader, WORK};
+use super::{ChildFailed, Graded, Grader, WORK};
 use crate::files::{Files, copy_tree, entries, is_toml, name_of, write_all};
 use crate::lab::{Check, Lab, plant};
 use crate::programs::{Programs, TEST_TIMEOUT};
@@ -19,6 +19,8 @@ use crate::{planted, process};
 
 /// Maximum size in bytes of a submitted file.
 const FILE_MAX: u64 = 1024 * 1024;
+/// Exit code of a Rust program that has panicked.
+const PANIC: i32 = 101;
 
 /// What the child process of [`graft_apart`] prints.
 #[derive(Deserialize, Serialize)]
@@ -173,7 +175,9 @@ fn graft_apart(lab: &Lab, file: &str, path: &Path) -> anyhow::Result<Grafted> {
     match serde_json::from_str(&ended.text) {
         Ok(GraftReply::Grafted(grafted)) => Ok(grafted),
         Ok(GraftReply::Refused { reason }) => bail!(reason),
-        Err(_) => bail!("it is nested too deeply"),
+        // A file can make the parser crash, panic or hang, but cannot cause any other exit code.
+        Err(_) if ended.code.is_none_or(|code| code == PANIC) => bail!("it is nested too deeply"),
+        Err(_) => bail!(ChildFailed),
     }
 }
 

@@ -112,6 +112,26 @@ fn hostile_functions_have_no_points() {
     );
 }
 
+/// Regression: each further submission got no points, as "nested too deeply".
+#[test]
+#[ignore = "nightly, needs bubblewrap"]
+fn grader_that_loses_its_program_gives_no_score() {
+    let lab: toml::Table = text("course/labs/history/lab.toml").parse().unwrap();
+    let file = lab["hole"][0]["file"].as_str().unwrap();
+    let class = Class::new();
+    class.submit("zoe", file, &text(file));
+
+    // The grader reads the submission only after it has scored the reference solution.
+    let script = r#"cp "$0" lab && ./lab grade history submissions --out scores |
+        { read first_line; rm lab; cat; }"#;
+    let output = Command::new("sh").args(["-c", script, LAB]).current_dir(&class.0).output();
+    let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+
+    assert!(errors.contains("repeat the command"), "{errors}");
+    let scores = fs::read_to_string(class.0.path().join("scores/scores.csv")).unwrap();
+    assert!(!scores.contains("zoe"), "{scores}");
+}
+
 /// Python that stops with a message if it can reach anything that it must not.
 const SPY: &str = r#"
 import glob, os
