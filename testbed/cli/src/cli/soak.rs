@@ -337,7 +337,7 @@ fn merge_and_print(host: Host, flags: &MergeFlags) -> Result<ExitCode, Error> {
     flags.report.finish(&report, Some(&out))
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests {
     use std::fs;
 
