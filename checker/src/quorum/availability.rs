@@ -92,15 +92,17 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     };
     let writes = Writes::new(history, records);
 
-    // A shard that had no slots at some time may rightly have got no writes.
-    let is_served = |shard: &u32| {
-        let had_slots = |record: &Configuration<'_>| !record.has_no_slots();
-        records.configurations(*shard).iter().all(had_slots) || writes.of(*shard).next().is_some()
+    // A shard that had no slots at some time may rightly have got no writes while it was healthy.
+    let is_excused = |gap: &Result<Gap, NoGap>| match gap {
+        Err(NoGap::NoWrites { shard }) => {
+            records.configurations(*shard).iter().any(Configuration::has_no_slots)
+        }
+        _ => false,
     };
     let gaps: Vec<Result<Gap, NoGap>> = records
         .configured()
-        .filter(is_served)
         .map(|shard| writes.longest_gap(shard, Need::Election))
+        .filter(|gap| !is_excused(gap))
         .collect();
     let longest = gaps.iter().flatten().max_by_key(|gap| gap.waited_ns);
     if let Some(gap) = longest.filter(|gap| gap.waited_ns > bound.timeout_ns) {

@@ -62,6 +62,15 @@ fn idle_node_with_a_new_disk_is_no_unfinished_repair() {
 }
 
 #[test]
+fn a_short_lived_shard_needs_no_write() {
+    let scenario = load("short-lived-shard.toml");
+    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), scenario.seed.unwrap()));
+    for (guarantee, verdict) in &report.verdicts {
+        assert!(verdict.holds(), "{guarantee} {verdict}");
+    }
+}
+
+#[test]
 fn a_restarted_node_is_not_compared_with_its_dead_copy() {
     let scenario = load("original-outlives-its-copy.toml");
     for seed in (1..=20).chain(scenario.seed) {
