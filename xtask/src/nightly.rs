@@ -77,7 +77,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "images",
         about: "Deployments from their Compose files, and replays in other places",
-        minutes: 10,
+        minutes: 20,
         work: tests(&["splitbrain::images::", "splitbrain::places::"]),
     },
     Part {
@@ -118,25 +118,25 @@ const PARTS: &[Part] = &[
     Part {
         name: "suites",
         about: "Third-party suites agree with Linux",
-        minutes: 10,
+        minutes: 25,
         work: tests(&["splitbrain::suites::"]),
     },
     Part {
         name: "simulated",
         about: "More seeds of the simulator, and long searches of the models",
-        minutes: 15,
+        minutes: 10,
         work: Work::Tests(Build::Simulated, &[""]),
     },
     Part {
         name: "bugs",
         about: "The store's planted bugs, each in its own scenario",
-        minutes: 15,
+        minutes: 10,
         work: Work::Cargo("xtask score --seeds 0"),
     },
     Part {
         name: "coverage",
         about: "`random` passes, and enters each branch of recovery",
-        minutes: 25,
+        minutes: 15,
         work: Work::Cargo("xtask coverage"),
     },
     Part {
@@ -148,7 +148,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "lint",
         about: "The API documentation, and the builds that CI lacks",
-        minutes: 10,
+        minutes: 5,
         work: Work::Cargo("xtask lint"),
     },
     Part {
