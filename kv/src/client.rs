@@ -63,7 +63,8 @@ pub struct ClientConfig {
     /// The member that serves reads at level `replica`. Default: a random one.
     pub replica: ReplicaChoice,
     /// Whether reads at level `replica` send a session token, which guarantees read-your-writes and
-    /// monotonic reads. Default: `true`.
+    /// monotonic reads. Reads at level `local` then skip a writer that the session knows to be
+    /// replaced. Default: `true`.
     pub sessions: bool,
     /// Whether to open a new connection for every attempt. Default: `false`. The simulator needs
     /// this: there, an idle connection only notices a dead peer when it sends, so a write that was
@@ -383,6 +384,10 @@ impl Client {
         let outcome = self.pool.attempt(&address, &request, retry).await;
 
         match outcome {
+            Outcome::Ok(ref reply) if self.is_from_replaced_writer(&request, reply) => {
+                let refusal = ClientError::Refused(Refusal::NotWriter(None));
+                return Outcome::Fail(self.on_failure(slot, address, refusal, retry));
+            }
             Outcome::Ok(ref reply) => self.learn(slot, &address, reply),
             Outcome::Fail(ClientError::Mismatch(ref reply)) => self.learn(slot, &address, reply),
             // The node did reply, if only that the outcome is unknown.
@@ -395,6 +400,19 @@ impl Client {
             }
         }
         outcome
+    }
+
+    /// Whether a read of level `local` was served by a writer whose successor this session has
+    /// seen. At that level the node does not check whether it is still the writer.
+    fn is_from_replaced_writer(&self, request: &Request, reply: &Reply) -> bool {
+        if !self.config.sessions || !matches!(request, Request::Get { level: Level::Local, .. }) {
+            return false;
+        }
+
+        let token = self.tokens.get(&reply.shard);
+        let owner = self.owners.get(&request.slot());
+        token.is_some_and(|seen| reply.token.epoch < seen.epoch)
+            || owner.is_some_and(|seen| reply.since < *seen)
     }
 
     /// Updates the routes after an attempt that definitely failed. Returns the error to report if

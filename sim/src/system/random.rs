@@ -14,7 +14,6 @@ mod themes;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use checker::Guarantee;
 use kv::config::Timing;
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -22,8 +21,8 @@ use rand::seq::IndexedRandom as _;
 use search::draw::Generator;
 use testbed::seed::stream;
 use testbed::spec::scenario::{
-    Count, CountUnit, DiskFault, Expectation, Fault, FaultKind, MachineFault, Random, Scenario,
-    ScheduledFault, Start, Trigger,
+    Count, CountUnit, DiskFault, Fault, FaultKind, MachineFault, Random, Scenario, ScheduledFault,
+    Start, Trigger,
 };
 use testbed::units::HumanDuration;
 
@@ -134,21 +133,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
     };
     drawn.faults = draw.faults(theme, &kinds, random.faults);
     fit_settings_to_faults(&mut drawn, theme, &mut rng);
-    fit_expectations_to_levels(&mut drawn);
     drawn
-}
-
-/// A replaced writer answers `local` reads until it learns of its successor. So that level promises
-/// only `read_your_writes_stable`.
-fn fit_expectations_to_levels(drawn: &mut Scenario) {
-    if drawn.workload.levels.local == 0 {
-        return;
-    }
-
-    let stated = drawn.expect.entry(drawn.variant).or_default();
-    for guarantee in [Guarantee::ReadYourWrites, Guarantee::MonotonicReads] {
-        stated.entry(guarantee.into()).or_insert(Expectation::Any);
-    }
 }
 
 /// Draws the settings that only some faults allow.

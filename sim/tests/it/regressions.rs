@@ -31,6 +31,15 @@ fn holds(file: &str) {
     }
 }
 
+/// For a file that `random` has drawn, whose faults need not fire with other seeds.
+fn holds_with_its_seed(file: &str) {
+    let scenario = load(file);
+    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), scenario.seed.unwrap()));
+    for (guarantee, verdict) in &report.verdicts {
+        assert!(verdict.holds(), "{guarantee} {verdict}");
+    }
+}
+
 #[test]
 fn a_node_that_starts_before_an_outage_keeps_its_id() {
     holds("restart-before-an-outage.toml");
@@ -63,11 +72,12 @@ fn idle_node_with_a_new_disk_is_no_unfinished_repair() {
 
 #[test]
 fn a_short_lived_shard_needs_no_write() {
-    let scenario = load("short-lived-shard.toml");
-    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), scenario.seed.unwrap()));
-    for (guarantee, verdict) in &report.verdicts {
-        assert!(verdict.holds(), "{guarantee} {verdict}");
-    }
+    holds_with_its_seed("short-lived-shard.toml");
+}
+
+#[test]
+fn a_session_takes_no_local_read_from_a_writer_that_it_knows_to_be_replaced() {
+    holds_with_its_seed("local-read-at-a-replaced-writer.toml");
 }
 
 #[test]
