@@ -23,20 +23,21 @@ fn load(file: &str) -> Arc<Scenario> {
 fn holds(file: &str) {
     let scenario = load(file);
     for seed in 1..=20 {
-        let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), seed));
-        assert_eq!(report.failures, [], "seed {seed}");
-        for (guarantee, verdict) in &report.verdicts {
-            assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
-        }
+        assert_run_holds(&scenario, seed);
     }
 }
 
 /// For a file that `random` has drawn, whose faults need not fire with other seeds.
 fn holds_with_its_seed(file: &str) {
     let scenario = load(file);
-    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), scenario.seed.unwrap()));
+    assert_run_holds(&scenario, scenario.seed.unwrap());
+}
+
+fn assert_run_holds(scenario: &Arc<Scenario>, seed: u64) {
+    let (report, _) = run_plan(&SimBackend, &Plan::new(scenario.clone(), seed));
+    assert_eq!(report.failures, [], "seed {seed}");
     for (guarantee, verdict) in &report.verdicts {
-        assert!(verdict.holds(), "{guarantee} {verdict}");
+        assert!(verdict.holds(), "seed {seed}: {guarantee} {verdict}");
     }
 }
 
