@@ -25,6 +25,11 @@ impl StoreConfig {
 }
 
 impl Reserve {
+    /// The free bytes beyond the reserve. A disk that does not report its space has no limit.
+    pub(super) fn room(self, file_system: &dyn FileSystem) -> u64 {
+        file_system.disk_space().map_or(u64::MAX, |disk| disk.free.saturating_sub(self.0))
+    }
+
     /// Checks that `bytes` more leave the reserve free.
     ///
     /// # Errors
