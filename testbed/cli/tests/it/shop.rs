@@ -6,9 +6,10 @@ use crate::program::{Ended, Site};
 
 const SYSTEM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/shop/shop.toml");
 
+/// It does not shrink, which would take several times as long as the search.
 fn soak(bug: &str) -> Ended {
     let setting = format!("bug={bug}");
-    let search = ["soak", "--fail-fast", "--start", "1", "--runs", "24"];
+    let search = ["soak", "--fail-fast", "--shrink", "0", "--seed", "1", "--runs", "24"];
     Site::new().run(&[&search[..], &["-s", SYSTEM, "--set", &setting]].concat())
 }
 
