@@ -56,20 +56,39 @@ impl<A: Copy + Ord> Flows<A> {
         *self.current.counts.entry((from, to)).or_default() += 1;
     }
 
-    /// The flows of about the last second, the busiest first.
+    /// The flows of about the last second, the busiest first. Addresses with the same name count as
+    /// one.
     pub fn recent(&self, now: Duration, name: impl Fn(A) -> String) -> Vec<Flow> {
-        let mut counts = self.current.counts.clone();
-        for (ends, count) in &self.previous.counts {
-            *counts.entry(*ends).or_default() += count;
+        let mut counts = BTreeMap::<_, u64>::new();
+        for ((from, to), count) in self.previous.counts.iter().chain(&self.current.counts) {
+            *counts.entry((name(*from), name(*to))).or_default() += count;
         }
 
         let seconds = now.saturating_sub(self.previous.start).max(PERIOD).as_secs_f64();
         let mut flows = Vec::new();
         for ((from, to), count) in counts {
             let per_second = (count as f64 / seconds).round() as u64;
-            flows.push(Flow { from: name(from), to: name(to), per_second });
+            flows.push(Flow { from, to, per_second });
         }
         flows.sort_by_key(|flow| Reverse(flow.per_second));
         flows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: each client had a flow of its own, all of them named "clients".
+    #[test]
+    fn addresses_with_one_name_share_a_flow() {
+        let mut flows = Flows::default();
+        for client in 1..=3 {
+            flows.count(client, 0, Duration::ZERO);
+        }
+
+        let name = |address| if address == 0 { "n1" } else { "clients" }.to_owned();
+        let recent = flows.recent(Duration::from_secs(1), name);
+        assert_eq!(Vec::from_iter(recent.iter().map(|flow| flow.per_second)), [3]);
     }
 }
