@@ -186,13 +186,16 @@ fn a_node_that_floods_ends_the_stage_and_gets_its_messages() {
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn a_node_that_computes_ends_the_stage_and_gets_its_stack() {
-    for work in ["sum(range(10**7))", "sum(range(10**15))"] {
-        let site = solved();
+    for (work, reason) in
+        [("sum(range(10**7))", "exceeds its budget"), ("sum(range(10**15))", "is in a loop")]
+    {
+        let mut site = solved();
+        site.gdb = "gdb";
         let request = "self.node.reply(request, **apply";
         replace(&site, "stage1.py", request, &format!("{work}; {request}"));
 
         let ended = site.line("project score 1 --part many-clients,zero-values");
-        ended.assert(1, &["exceeds its budget", "not run"]);
+        ended.assert(1, &[reason, "not run"]);
         assert!(site.path(ended.after("stacks: ")).is_file());
     }
 }
