@@ -146,7 +146,7 @@ fn finds_a_race_of_threads() {
 #[ignore = "nightly, needs virtual time"]
 fn finds_the_bugs_of_raft() {
     for bug in ["forgets-vote", "commits-old-term", "answers-before-saving", "counts-old-vote"] {
-        finds(&with_bug(bug), "--bin ./raft.py -w lin-kv", &[]);
+        finds(&with_bug(bug), "--bin ./raft.py -w lin-kv --shrink 0", &[]);
     }
 }
 
