@@ -365,6 +365,10 @@ impl Client {
             if is_write_under_overload(&request, &outcome)
                 && retry.yield_to_others(&mut self.rng).await
             {
+                // What the node has refused may be the request for the first map.
+                if self.routes.map().nodes.is_empty() {
+                    self.fetch_map(&mut retry).await;
+                }
                 continue;
             }
             if !outcome.may_retry() || !self.wait(&outcome, &mut retry).await {

@@ -201,8 +201,15 @@ async fn further_client_is_busy_until_another_one_has_gone() {
     assert!(nodes[0].count(AdmissionResult::LimitReached) > 0);
     holds(&mut good, "kept").await;
 
-    drop(others);
-    serves(&mut client(&nodes, Credentials::default(), TIMEOUT), "newcomer").await;
+    // Regression: a write that was refused the cluster map never asked for it again.
+    let refusals = || nodes[0].count(AdmissionResult::LimitReached);
+    let earlier = refusals();
+    let leave = async {
+        until("the newcomer is refused", || refusals() > earlier).await;
+        drop(others);
+    };
+    let mut newcomer = client(&nodes, Credentials::default(), TIMEOUT);
+    tokio::join!(serves(&mut newcomer, "newcomer"), leave);
 }
 
 /// The header of a message contains its length. A message of 1 GiB is refused before the rest of it
