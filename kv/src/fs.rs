@@ -141,6 +141,7 @@ pub trait File: Send + Sync {
     /// Makes all earlier writes durable. It may fail if the file no longer has the name by which it
     /// was opened.
     async fn sync(&self) -> io::Result<()>;
-    /// Like [`sync`](Self::sync), but blocks the calling thread.
+    /// Like [`sync`](Self::sync), but blocks the calling thread. The file may have been renamed
+    /// within its directory.
     fn sync_now(&self) -> io::Result<()>;
 }

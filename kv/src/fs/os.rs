@@ -266,6 +266,28 @@ impl OsFile {
     fn with_path<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| at(&self.path, &error))
     }
+
+    /// Whether the directory in which it was opened still has it, by any name: an engine renames
+    /// its file while it is open. The number of links cannot tell, since on fuse-overlayfs, which
+    /// many containers use, a deleted file keeps one.
+    fn is_in_its_directory(&self) -> io::Result<bool> {
+        let is_at = |path: &Path| inode_at(path).is_ok_and(|found| found == self.inode);
+        if is_at(&self.path) {
+            return Ok(true);
+        }
+
+        let dir = self.path.parent().expect("a file was opened in a directory");
+        let entries = match fs::read_dir(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            entries => entries?,
+        };
+        for entry in entries {
+            if is_at(&entry?.path()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 #[async_trait]
@@ -326,9 +348,8 @@ impl File for OsFile {
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        // An engine renames its file while it is open, so the path says nothing.
-        let file = self.with_path(self.handle.sync_data().and_then(|()| self.handle.metadata()))?;
-        self.with_path(if file.nlink() == 0 { Err(vanished()) } else { Ok(()) })
+        let is_there = self.handle.sync_data().and_then(|()| self.is_in_its_directory());
+        self.with_path(is_there.and_then(|is_there| is_there.then_some(()).ok_or_else(vanished)))
     }
 }
 
@@ -425,6 +446,19 @@ mod tests {
         assert_eq!(file_system.lock().err().unwrap().kind(), io::ErrorKind::WouldBlock);
         drop(lock);
         assert!(file_system.lock().is_ok());
+    }
+
+    #[test]
+    fn blocking_sync_accepts_a_new_name_but_no_other_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let file_system = OsFileSystem::open(dir.path()).unwrap();
+        let file = file_system.open("unfinished").unwrap();
+
+        file_system.rename("unfinished", "engine").unwrap();
+        file.sync_now().unwrap();
+
+        file_system.rename("engine", "aside/engine").unwrap();
+        assert_eq!(file.sync_now().unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     /// `kv repair` failed if no log was left, whose copy would have created the directory.
