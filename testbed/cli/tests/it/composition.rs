@@ -25,6 +25,7 @@ fn run(site: &Site, seconds: u32, faults: &str, flags: &str) -> Ended {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
 fn each_mistake_in_a_composition_gets_its_message() {
     for text in [
         "services.db.system = 'postgress'",
@@ -45,6 +46,7 @@ fn each_mistake_in_a_composition_gets_its_message() {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
 fn scenario_cannot_choose_the_program_of_a_service() {
     let site = site(&[APP, REDIS, "services.db.system = 'redis-single'"]);
     site.write("x.toml", "name = 'x'\ncluster.db.program = 'reboot'");

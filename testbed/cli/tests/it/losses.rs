@@ -80,6 +80,7 @@ fn impossible_losses_are_refused() {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
 fn impossible_setting_is_blamed_on_the_flag() {
     site()
         .line(&format!("run leader-killed --set can_lose=9 {PRIMARY}"))

@@ -129,6 +129,7 @@ fn system_that_starts_only_in_real_time_needs_the_flag() {
 }
 
 #[test]
+#[ignore = "needs servers"]
 fn flags_that_exclude_virtual_time_are_refused() {
     for line in [
         "replay no-faults --seed 1 --system etcd --backend local",

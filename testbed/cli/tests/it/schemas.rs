@@ -65,6 +65,7 @@ fn file_with(format: Format, lines: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
 fn mistake_gets_its_line_and_a_suggestion() {
     let site = Site::new();
     for (format, lines, meant) in MISTAKES.into_iter().chain(MISTAKES_BEYOND_SCHEMAS) {

@@ -18,6 +18,16 @@ use tempfile::TempDir;
 use super::*;
 use crate::inodes::{FileId, Origin, Serial, Times};
 
+/// A directory on a file system of the kernel, as a disk has. In many containers, `/tmp` is on
+/// fuse-overlayfs, which reports no holes and counts links wrongly.
+fn temporary_dir() -> TempDir {
+    const FUSE_SUPER_MAGIC: rustix::fs::FsWord = 0x6573_5546;
+
+    let usual = std::env::temp_dir();
+    let is_fuse = rustix::fs::statfs(&usual).unwrap().f_type == FUSE_SUPER_MAGIC;
+    tempfile::tempdir_in(if is_fuse { "/dev/shm".into() } else { usual }).unwrap()
+}
+
 /// Does what the handlers of system calls do.
 struct Fixture {
     dir: TempDir,
@@ -26,7 +36,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(config: DiskConfig) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = temporary_dir();
         let disk = Disk::new(DiskConfig { directory: dir.path().into(), ..config });
         disk.track();
         Self { dir, disk }
@@ -370,7 +380,7 @@ fn file_with_a_name_outside_is_not_damaged() {
     fixture.write("log", 0, b"new");
     assert_eq!(fixture.lose_power().len(), 1);
 
-    let outside = tempfile::tempdir().unwrap();
+    let outside = temporary_dir();
     fs::hard_link(fixture.path("log"), outside.path().join("log")).unwrap();
     fixture.write("log", 0, b"new");
     assert!(fixture.disk.lose_power(Duration::ZERO).is_err());
@@ -386,7 +396,7 @@ fn nothing_is_undone_through_a_symbolic_link() {
         fs::create_dir(fixture.path("wal")).unwrap();
         fixture.create("wal/1", "mine");
 
-        let outside = tempfile::tempdir().unwrap();
+        let outside = temporary_dir();
         let link: PathBuf = fixture.path(linked).components().collect();
         fs::rename(&link, outside.path().join("moved")).unwrap();
         std::os::unix::fs::symlink(outside.path().join("moved"), link).unwrap();

@@ -87,6 +87,7 @@ fn much_stderr_is_cut() {
 }
 
 #[test]
+#[ignore = "needs virtual time"]
 fn wrong_commands_say_what_to_do() {
     let site = site();
     site.script("plain.py", "print(1)\n");

@@ -161,7 +161,7 @@ fn name_that_somebody_else_has_taken_is_left_alone() {
 #[test]
 fn removed_file_whose_only_link_is_outside_is_not_damaged() {
     let fixture = strict();
-    let outside = tempfile::tempdir().unwrap();
+    let outside = temporary_dir();
     fixture.put("log", "a");
     fixture.write_pages("log", 0, "X");
     fs::hard_link(fixture.path("log"), outside.path().join("log")).unwrap();
