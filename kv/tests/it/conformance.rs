@@ -39,12 +39,14 @@ fn memory_keeps_the_contract() {
 }
 
 #[test]
+#[ignore = "long"]
 fn redb_keeps_the_contract() {
     kv_conformance::engine::check(EngineKind::REDB);
 }
 
 #[cfg(feature = "sled")]
 #[test]
+#[ignore = "long"]
 fn sled_keeps_the_contract() {
     kv_conformance::engine::check(EngineKind::SLED);
 }

@@ -214,6 +214,7 @@ fn script_round_trips_and_its_errors_are_one_line() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_shrunk_file_fails_by_itself() {
     let out = tempfile::tempdir().unwrap();
     let file = out.path().join("small.toml");

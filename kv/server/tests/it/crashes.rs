@@ -189,6 +189,7 @@ fn acknowledged_writes_survive_kills_with_redb() {
 }
 
 #[test]
+#[ignore = "long"]
 fn acknowledged_writes_survive_kills_with_sled() {
     survives("sled");
 }

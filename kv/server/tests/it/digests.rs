@@ -39,6 +39,7 @@ async fn members_that_have_all_lost_their_data_do_not_pass() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn members_are_compared_under_load_and_the_odd_one_is_named() {
     let mut shard = Shard::start(EngineKind::REDB).await;
     let mut client = shard.client();

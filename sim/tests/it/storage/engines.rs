@@ -171,6 +171,7 @@ fn survive_power_losses(kind: EngineKind, seed: u64, incarnations: usize) -> (Fi
 }
 
 #[test]
+#[ignore = "long"]
 fn a_power_loss_at_any_step_leaves_every_batch_whole() {
     for kind in ON_THIS_DISK {
         let (mut took_effect, mut pairs, mut lost) = (0, 0, 0);

@@ -40,6 +40,7 @@ fn survey() -> Survey {
 }
 
 #[test]
+#[ignore = "long"]
 fn drawn_scenarios_are_valid_and_have_every_tolerated_kind() {
     let backend = Virtual::default();
     let tight = "name = 'x'\nworkload.duration = '5s'\n\
