@@ -103,6 +103,23 @@ fn finding_does_not_outlast_the_size_of_its_cluster() {
     assert!(soak.code != 1 && soak.text.contains("found with 2 nodes"), "{}", soak.text);
 }
 
+/// Regression: the finding kept its setting, and so failed a soak of the safe default.
+#[test]
+#[ignore = "long, needs servers"]
+fn finding_counts_only_with_its_setting() {
+    let site = Site::new();
+    let safe = site.line("explain redis-single").text;
+    let soak = |flags| site.line(&format!("soak -w set --faults power_loss --shrink 0 {flags}"));
+
+    site.write("system.toml", &safe);
+    soak("--seed 1 --jobs 1 --set appendfsync=no").assert(1, &[]);
+    let ended = soak("--runs 1");
+    assert!(ended.code != 1 && ended.text.contains("value of appendfsync"), "{}", ended.text);
+
+    site.write("system.toml", &safe.replace(r#"default = "always""#, r#"default = "no""#));
+    soak("").assert(1, &["still fails"]);
+}
+
 /// Regression: `run` crashed a node whose file says that it need not survive that.
 #[test]
 #[ignore = "long, needs virtual time"]

@@ -76,7 +76,8 @@ fn retest(saved: SavedFinding, flags: &SoakFlags, config: &Config) -> Result<Opt
     };
 
     let tested = saved.scenario(&sut, &saved.manifest.test.file)?;
-    let misfit = [recorded, tested].iter().find_map(|scenario| misfit(scenario, own, flags));
+    let misfit = other_setting(&saved, &recorded, own)
+        .or_else(|| [recorded, tested].iter().find_map(|scenario| misfit(scenario, own, flags)));
     if let Some(why) = misfit.or(saved.manifest.real_time.as_ref().map(|_| "real time".into())) {
         return Err(Error::Usage(format!("it needs {why}, which this soak leaves out")));
     }
@@ -86,6 +87,15 @@ fn retest(saved: SavedFinding, flags: &SoakFlags, config: &Config) -> Result<Opt
     let run_flags =
         run::Flags::of_soak(flags.selection.clone(), flags.out.clone(), flags.jobs, flags.limit);
     findings::retest(saved, &run_flags, &config.out, is_thorough)
+}
+
+/// A `--set` of the finding that the soak lacks. Its scenario keeps the value, so it would test a
+/// configuration that the user may have abandoned for this very failure.
+fn other_setting(saved: &SavedFinding, recorded: &Scenario, own: &Scenario) -> Option<String> {
+    let differs =
+        |name: &&String| recorded.topology().parameter(name) != own.topology().parameter(name);
+    let name = saved.manifest.flags.set.keys().find(differs)?;
+    Some(format!("another value of {name}"))
 }
 
 /// What a saved scenario has, and the soak's `own` could not. The user may have given up on a fault
