@@ -36,7 +36,10 @@ struct Fixture {
 
 impl Fixture {
     fn new(config: DiskConfig) -> Self {
-        let dir = temporary_dir();
+        Self::in_dir(temporary_dir(), config)
+    }
+
+    fn in_dir(dir: TempDir, config: DiskConfig) -> Self {
         let disk = Disk::new(DiskConfig { directory: dir.path().into(), ..config });
         disk.track();
         Self { dir, disk }

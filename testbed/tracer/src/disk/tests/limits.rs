@@ -39,7 +39,9 @@ fn every_way_to_the_disk_frees_the_memory_of_a_change() {
 
 #[test]
 fn lack_of_memory_writes_back_only_the_oldest_file_and_names_it() {
-    let fixture = strict();
+    // The restored file does not fit into the 64 MiB that a container has for `/dev/shm`.
+    let config = DiskConfig { needs_directory_syncs: true, ..DiskConfig::default() };
+    let fixture = Fixture::in_dir(tempfile::tempdir().unwrap(), config);
     for name in ["older", "newer"] {
         File::create(fixture.path(name))
             .unwrap()
