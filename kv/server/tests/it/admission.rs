@@ -225,6 +225,10 @@ async fn idle_unauthenticated_connections_lock_nobody_out() {
     // A new writer needs new connections between the members.
     let writer = good.cluster().shards[&kv_core::ShardId(0)].writer.unwrap();
     nodes.retain(|node| node.node.handle().node != writer);
+
+    // A write that still reaches the stopping node has an unknown outcome.
+    let outcome = good.set("while stopping".into(), "value".into()).await;
+    assert!(!matches!(outcome, Outcome::Fail(_)), "{outcome:?}");
     serves(&mut good, "after").await;
 
     let evicted = nodes[0].count(AdmissionResult::Evicted);
