@@ -24,7 +24,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, changes};
+use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed, changes};
 use crate::fs::DiskSpace;
 
 /// Timeout for the end of an earlier instance's threads.
@@ -38,6 +38,9 @@ const SEGMENT_BYTES: usize = 64 * 1024;
 /// A tree with one value that is never read, and too small for a blob.
 const PADDING_TREE: &str = "padding";
 const PADDING_BYTES: usize = SEGMENT_BYTES / 8;
+/// Segments that are filled to close an earlier one. sled closes a segment when the header of a
+/// later one says that it is durable, and its garbage collector has advanced twice since then.
+const PADDING_SEGMENTS: usize = 6;
 
 /// Names in sled's directory. A blob is named after its position in the log, and never changes.
 const LOG: &str = "db";
@@ -165,8 +168,7 @@ impl SledEngine {
     fn release_blobs(&self) -> Result<(), sled::Error> {
         let padding = self.database.open_tree(PADDING_TREE)?;
 
-        // A segment is closed when the header of a later one says that it is durable.
-        for _ in 0..3 {
+        for _ in 0..PADDING_SEGMENTS {
             for round in 0..SEGMENT_BYTES / PADDING_BYTES {
                 // sled skips a write that changes nothing.
                 padding.insert([0], vec![round as u8; PADDING_BYTES])?;
@@ -298,6 +300,16 @@ impl Engine for SledEngine {
         Ok(self.database.size_on_disk()?)
     }
 
+    /// Any thread that was inside sled during the last write may have kept its replaced blobs. They
+    /// can take the space that the copy needs, and a full disk has no next write to remove them.
+    fn reclaim(&self, room_bytes: u64) -> Result<Reclaimed, EngineError> {
+        let has_blobs = self.synced_blobs.load(Ordering::Relaxed) > 0;
+        if has_blobs && room_bytes >= (PADDING_SEGMENTS * SEGMENT_BYTES) as u64 {
+            self.release_blobs()?;
+        }
+        Ok(Reclaimed::NeedsCopy)
+    }
+
     /// sled copies a page when it merges its changes and when it splits it, and frees the copies
     /// only after the batch. The batch itself is saved, too. In a large engine all that fits into
     /// `rewrite_bytes`.
@@ -307,5 +319,31 @@ impl Engine for SledEngine {
 
     fn abandon(self: Box<Self>) {
         thread::spawn(move || drop(self));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: replaced blobs took the space for a copy, and the disk stayed full.
+    #[test]
+    fn reclaim_removes_the_blobs_that_a_busy_thread_has_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path(), None, EngineConfig::default()).unwrap();
+        let change = |round| Change { key: "key".into(), value: Some(vec![round; 100_000].into()) };
+
+        // This is what a thread holds while it is inside sled.
+        let busy = crossbeam_epoch::pin();
+        for round in 0..30 {
+            engine.write(vec![change(round)]).unwrap();
+        }
+        drop(busy);
+
+        // The threads of other tests can hold back the same collector for a moment.
+        let blobs = || fs::read_dir(dir.path().join(BLOBS)).unwrap().count();
+        let kept = blobs();
+        let is_freed = |_| engine.reclaim(u64::MAX).is_ok() && blobs() < kept / 2;
+        assert!((0..100).any(is_freed), "{} of {kept} blobs are left", blobs());
     }
 }
