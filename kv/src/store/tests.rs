@@ -414,6 +414,23 @@ async fn store_continues_after_installing_a_snapshot() {
 }
 
 #[tokio::test]
+async fn a_snapshot_that_does_not_fit_leaves_no_engine() {
+    // Only a real directory reports its free space.
+    for kind in kinds().into_iter().filter(|kind| kind.needs_real_dir()) {
+        let (dir, store, snapshot) = snapshotted(kind).await;
+        let generation = store.generation().next(kind);
+        let config = engine::EngineConfig::default();
+        let load = |reserve| snapshot::load(&dir.files, &snapshot, generation, config, reserve);
+        let names = || dir.files.list("").unwrap();
+
+        let before = names();
+        assert!(matches!(load(Reserve(u64::MAX)), Err(StoreError::NoSpace { .. })));
+        assert_eq!(names(), before);
+        load(Reserve(0)).unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_snapshot_that_lacks_or_changed_anything_is_refused() {
     let (dir, store, snapshot) = snapshotted(EngineKind::MEMORY).await;
     let file = dir.files.open(&snapshot.name).unwrap();
