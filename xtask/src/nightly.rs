@@ -50,7 +50,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "crates",
         about: "The checker, the tracer and the store",
-        minutes: 20,
+        minutes: 18,
         work: tests(&[""]),
     },
     Part {
@@ -106,7 +106,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "project",
         about: "The project's solutions and mistakes",
-        minutes: 25,
+        minutes: 35,
         work: tests(&["splitbrain::project::"]),
     },
     Part {
@@ -118,7 +118,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "suites",
         about: "Third-party suites agree with Linux",
-        minutes: 25,
+        minutes: 20,
         work: tests(&["splitbrain::suites::"]),
     },
     Part {
@@ -142,7 +142,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "labs",
         about: "The right and wrong solutions of all labs, and their grading",
-        minutes: 20,
+        minutes: 15,
         work: Work::Function(labs),
     },
     Part {
@@ -166,7 +166,7 @@ const PARTS: &[Part] = &[
     Part {
         name: "dockerfile",
         about: "The image of the store, built from source",
-        minutes: 10,
+        minutes: 12,
         work: Work::Function(dockerfile),
     },
 ];
