@@ -136,11 +136,15 @@ fn node_logs_json_when_configured() {
     command.stdout(std::process::Stdio::null());
     let mut node = command.spawn().unwrap();
 
+    let is_line_of =
+        |line: &str, event: &str| line.ends_with('\n') && line.contains(&format!("\"{event}\""));
     let started = std::time::Instant::now();
     let lines = loop {
         let lines = std::fs::read_to_string(&told).unwrap();
-        if lines.contains("\"promoted\"") || started.elapsed() > std::time::Duration::from_secs(30)
-        {
+        // The promise is logged when it is durable, which can be after the promotion.
+        let is_logged = |event| lines.split_inclusive('\n').any(|line| is_line_of(line, event));
+        let is_complete = is_logged("promoted") && is_logged("promised");
+        if is_complete || started.elapsed() > std::time::Duration::from_secs(30) {
             break lines;
         }
         std::thread::sleep(std::time::Duration::from_millis(20));
