@@ -41,6 +41,13 @@ impl<T> Context<T> for io::Result<T> {
     }
 }
 
+/// The error for a file or directory that no restart would find.
+pub(crate) fn vanished() -> io::Error {
+    let why = "it was deleted or moved while the node was running; put it back, or start the node \
+               again, which then repairs itself or names the repair";
+    io::Error::new(io::ErrorKind::NotFound, why)
+}
+
 /// The data directory of one node.
 ///
 /// Contract, asserted for every implementation by `kv_conformance::fs::check`:

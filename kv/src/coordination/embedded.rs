@@ -24,7 +24,7 @@ use crate::coordination::tree::Tree;
 use crate::coordination::{
     Change, Changed, Coordination, CoordinationError, Session, SessionEvent, Znode,
 };
-use crate::fs::{File, FileSystem, files};
+use crate::fs::{File, FileSystem, files, vanished};
 
 const FILE: &str = "coordination.json";
 /// Number of characters of the checksum at the start of the file.
@@ -283,7 +283,12 @@ impl Shared {
         if let Some(store) = &self.store {
             // A failure is permanent. A cancelled save is not a failure, and is repeated.
             if let Err(error) = write(store.as_ref(), &encode(&state.tree)).await {
-                self.broken.send_replace(Some(error.to_string()));
+                let why = match error.kind() {
+                    // The write creates its file, so it is the directory that is missing.
+                    io::ErrorKind::NotFound => format!("{}: {}", store.describe(), vanished()),
+                    _ => error.to_string(),
+                };
+                self.broken.send_replace(Some(why));
                 return;
             }
         }

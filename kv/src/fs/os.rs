@@ -15,7 +15,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rustix::fs::OFlags;
 
-use super::{DiskSpace, File, FileSystem};
+use super::{DiskSpace, File, FileSystem, vanished};
 use crate::blocking::blocking;
 
 /// Name of the file whose lock locks the directory. [`FileSystem::list`] omits it.
@@ -116,13 +116,6 @@ type Inode = (u64, u64);
 
 fn inode_at(path: &Path) -> io::Result<Inode> {
     fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()))
-}
-
-/// The error for a file that no restart would find. The kernel syncs it without complaint.
-fn vanished() -> io::Error {
-    let why = "it was deleted or moved while the node was running; put it back, or start the node \
-               again, which then repairs itself or names the repair";
-    io::Error::new(io::ErrorKind::NotFound, why)
 }
 
 /// Prefixes an error with the path that it concerns.
@@ -348,8 +341,13 @@ impl File for OsFile {
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        let is_there = self.handle.sync_data().and_then(|()| self.is_in_its_directory());
-        self.with_path(is_there.and_then(|is_there| is_there.then_some(()).ok_or_else(vanished)))
+        self.with_path(self.handle.sync_data())?;
+
+        // The kernel syncs a deleted file without complaint.
+        if !self.with_path(self.is_in_its_directory())? {
+            return self.with_path(Err(vanished()));
+        }
+        Ok(())
     }
 }
 

@@ -136,14 +136,14 @@ fn node_logs_json_when_configured() {
     command.stdout(std::process::Stdio::null());
     let mut node = command.spawn().unwrap();
 
-    let is_line_of =
-        |line: &str, event: &str| line.ends_with('\n') && line.contains(&format!("\"{event}\""));
     let started = std::time::Instant::now();
     let lines = loop {
-        let lines = std::fs::read_to_string(&told).unwrap();
+        // The node may be in the middle of a line.
+        let mut lines = std::fs::read_to_string(&told).unwrap();
+        lines.truncate(lines.rfind('\n').unwrap_or(0));
+
         // The promise is logged when it is durable, which can be after the promotion.
-        let is_logged = |event| lines.split_inclusive('\n').any(|line| is_line_of(line, event));
-        let is_complete = is_logged("promoted") && is_logged("promised");
+        let is_complete = lines.contains("\"promoted\"") && lines.contains("\"promised\"");
         if is_complete || started.elapsed() > std::time::Duration::from_secs(30) {
             break lines;
         }
@@ -152,8 +152,7 @@ fn node_logs_json_when_configured() {
     node.kill().unwrap();
     node.wait().unwrap();
 
-    let whole = lines.rsplit_once('\n').unwrap().0;
-    let events = whole.lines().filter(|line| line.starts_with('{'));
+    let events = lines.lines().filter(|line| line.starts_with('{'));
     let events: Vec<serde_json::Value> =
         events.map(|line| serde_json::from_str(line).unwrap()).collect();
     let of = |name: &str| {

@@ -75,11 +75,7 @@ fn node_whose_log_vanishes_acknowledges_nothing_more() {
         assert!(!late.status.success(), "{script}: {late:?}");
 
         let (code, stderr) = node.stops();
-        let error = refusal(code, &stderr);
-
-        // The records of a standalone node are in the same directory, and it may miss them first.
-        let lacks_records = script.starts_with("mv") && error.contains("coordination.json");
-        assert!(error.contains("was deleted or moved") || lacks_records, "{script}: {stderr}");
+        assert!(refusal(code, &stderr).contains("was deleted or moved"), "{script}: {stderr}");
     }
 }
 
