@@ -31,7 +31,7 @@ mod traffic;
 pub use self::{
     claims::{CLAIMS_FILE, Claim, ClaimSource},
     drawing::COLOURS,
-    page::{diagram_svg, document, is_document, page},
+    page::{diagram_svg, document, is_document, is_output, page},
     run::Run,
     stacks::STACKS,
     trace::trace,

@@ -158,6 +158,13 @@ pub fn is_document(text: &str) -> bool {
     text.contains(r#"content="default-src 'none'; script-src 'nonce-"#)
 }
 
+/// Whether a text is a [`document`], a [diagram](diagram_svg) or a [trace](crate::trace()).
+pub fn is_output(text: &str) -> bool {
+    is_document(text)
+        || text.starts_with("<svg") && text.contains("svg { background: var(--background) }")
+        || text.starts_with(r#"{"displayTimeUnit":"ms","traceEvents":"#)
+}
+
 /// The name of the scenario, or else of the history's file.
 fn name_of_run(run: &Run) -> String {
     let file = Path::new(&run.path).file_name().unwrap_or_default().to_string_lossy();

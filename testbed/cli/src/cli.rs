@@ -32,6 +32,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use search::batch::RunnerConfig;
 use testbed::error::Error;
 use testbed::judge::Outcome;
+use testbed::notice;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
@@ -182,7 +183,7 @@ pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     clients::program::offer();
 
     let code = dispatch(host, parse_arguments(host)).unwrap_or_else(|error| {
-        eprintln!("error: {}", masked(&error.to_string()));
+        notice!("error: {}", masked(&error.to_string()));
         ExitCode::from(EXIT_USAGE)
     });
     if STDOUT_FAILED.load(Ordering::Relaxed) && code != exit_code(Outcome::Fail) {
@@ -289,6 +290,6 @@ fn write_stdout(text: &str) {
         && error.kind() != io::ErrorKind::BrokenPipe
         && !STDOUT_FAILED.swap(true, Ordering::Relaxed)
     {
-        eprintln!("error: cannot write to stdout: {error}");
+        notice!("error: cannot write to stdout: {error}");
     }
 }

@@ -4,6 +4,7 @@
 //! store uses this command line with a backend of its own; see [`cli::Simulator`]. A Rust
 //! test runs scenarios through `Test`.
 
+#![warn(clippy::print_stderr, reason = "`eprintln!` can panic; use `notice!`")]
 #![cfg_attr(madsim, allow(dead_code, reason = "the commands of `cli::native` use the rest"))]
 
 pub mod cli;

@@ -248,6 +248,12 @@ pub enum SoakDirError {
         /// The directory.
         dir: PathBuf,
     },
+    /// Its `version.json` is damaged, or belongs to the user.
+    #[error("{} is not a file of this program; move it, or give --out another directory", file.display())]
+    Foreign {
+        /// The file.
+        file: PathBuf,
+    },
     /// A file in it is damaged.
     #[error("{}: {why}; remove the damaged file and try again", file.display())]
     Damaged {

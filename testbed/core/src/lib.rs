@@ -25,7 +25,7 @@
 //! | [`problem`], [`seed`], [`units`] | errors in files; random streams; durations and sizes |
 //! | [`name`], [`paths`] | short names that users choose; relative paths |
 //! | [`date`], [`secrets`] | when a run begins; the values that no output may have |
-//! | [`interrupt`] | Ctrl-C |
+//! | [`interrupt`], `stderr` | Ctrl-C; the macro [`notice!`] |
 //! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
@@ -37,6 +37,8 @@
 //! | [`run`] | one run, from the first operation to its verdicts |
 //! | [`judge`] | the outcome of a run and of a command, and its exit code |
 //! | [`output`] | the report, timelines, pages, and the directory of a run |
+
+#![warn(clippy::print_stderr, reason = "`eprintln!` can panic; use `notice!`")]
 
 pub mod cluster;
 pub mod date;
@@ -57,6 +59,7 @@ pub mod schema;
 pub mod secrets;
 pub mod seed;
 pub mod spec;
+mod stderr;
 pub mod units;
 pub mod wording;
 pub mod workload;

@@ -33,6 +33,7 @@ use oci_spec::image::{Arch, Config, Os};
 use parking_lot::Mutex;
 use root::Owners;
 use serde::{Deserialize, Serialize};
+use testbed::notice;
 use testbed::paths::Cache;
 use testbed::run::repeat::hash;
 
@@ -125,7 +126,7 @@ impl Image {
             return Ok(image);
         }
 
-        eprintln!("unpacking the image {name}");
+        notice!("unpacking the image {name}");
         make_room(&cache);
         let work = tempfile::Builder::new().prefix(UNFINISHED).tempdir_in(&cache)?;
         let archive = Archive::open(&source.export(work.path())?, work.path())?;

@@ -3,6 +3,8 @@
 //! **This crate is internal**, and any release may change its API. The public crates are
 //! `splitbrain` and `splitbrain-checker`.
 
+#![warn(clippy::print_stderr, reason = "`eprintln!` can panic; use `notice!`")]
+
 mod client;
 mod cluster;
 pub mod error;

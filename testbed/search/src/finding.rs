@@ -176,7 +176,10 @@ impl Test {
         }
         // Version 0.4 has recorded one node for a command that runs alone.
         if scenario.cluster.nodes != self.nodes && scenario.cluster.nodes > 0 {
-            return Some(format!("the bug was measured with nodes = {}", self.nodes));
+            return Some(match self.nodes {
+                0 => "the bug was measured without a system".to_owned(),
+                nodes => format!("the bug was measured with nodes = {nodes}"),
+            });
         }
         if let Some(model) = self.disk_model.filter(|model| scenario.disk_model() < *model) {
             return Some(format!("the bug was measured under the disk model {model}"));

@@ -25,6 +25,9 @@ use crate::second_run;
 /// A test runs at most this many seeds for each one that has to count.
 const ATTEMPTS_PER_SEED: usize = 4;
 
+/// If none of this many seeds counts, the test no longer fits the program, and it ends.
+const FIRST_ROUND_MAX: usize = 20;
+
 /// The runs that test whether the bug of a finding is gone.
 pub struct Regression<'a> {
     /// Where they run.
@@ -121,7 +124,11 @@ impl Regression<'_> {
         let mut seeds =
             (1..).filter(|seed| Some(*seed) != self.scenario.seed).take(needed * ATTEMPTS_PER_SEED);
         loop {
-            let round: Vec<u64> = seeds.by_ref().take(needed - test.passes as usize).collect();
+            let size = match test.passes {
+                0 => needed.min(FIRST_ROUND_MAX),
+                passes => needed - passes as usize,
+            };
+            let round: Vec<u64> = seeds.by_ref().take(size).collect();
             self.run_all(&round, &mut test)?;
             if round.is_empty() || test.failure.is_some() || test.passes == 0 {
                 return Ok(test);

@@ -24,6 +24,7 @@ use checker::{
 };
 use clap::ValueEnum;
 use testbed::judge::Outcome;
+use testbed::notice;
 use testbed::output::report::{Case, Report};
 
 pub(super) use self::flags::Command;
@@ -93,8 +94,8 @@ fn check(
     // A file that cannot be written must not hide a violation.
     let code = check_each(histories, input, report)?;
     match written {
-        Ok(()) => eprintln!("Wrote {}", printable(&out.display().to_string())),
-        Err(error) if code == Outcome::Fail.exit_code() => eprintln!("warning: {error:#}"),
+        Ok(()) => notice!("Wrote {}", printable(&out.display().to_string())),
+        Err(error) if code == Outcome::Fail.exit_code() => notice!("warning: {error:#}"),
         Err(error) if code != EXIT_USAGE => return Err(error),
         Err(_) => {} // The check has said why the history cannot be read.
     }
@@ -103,7 +104,7 @@ fn check(
 
 /// Prints an error, and returns its exit code.
 fn failed(error: &anyhow::Error) -> u8 {
-    eprintln!("error: {}", printable(&format!("{error:#}")));
+    notice!("error: {}", printable(&format!("{error:#}")));
     EXIT_USAGE
 }
 
@@ -249,8 +250,8 @@ fn write_report(
     };
     let give_up = |reason| {
         let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
-        eprint!("{}", output::unfinished_text(&history.display().to_string(), &verdicts));
-        eprintln!("error: no report was written");
+        let text = output::unfinished_text(&history.display().to_string(), &verdicts);
+        notice!("{text}error: no report was written");
 
         let has_failed = verdicts.iter().any(|named| named.checked.verdict.is_violated());
         if has_failed { Outcome::Fail } else { Outcome::Inconclusive }.exit_code()
@@ -262,7 +263,7 @@ fn write_report(
     let output = output.unwrap_or_else(|| name.into());
     write_file(&output, content.as_bytes(), history)?;
     for error in run.errors() {
-        eprintln!("warning: {error}; the report shows the valid lines");
+        notice!("warning: {error}; the report shows the valid lines");
     }
     Ok(output)
 }
@@ -285,11 +286,19 @@ fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<(String, 
     })
 }
 
-/// Writes a result, but never over the history that it was made from.
+/// Writes a result. It may replace an earlier report, but no history and no other file of the user.
 fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()> {
     let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
     let is_same = identity(path).is_some() && identity(path) == identity(history);
     anyhow::ensure!(!is_same, "{} is the history itself; name another file", path.display());
+
+    // A pipe or a device, such as `/dev/stdout`, has nothing to lose.
+    let old = if path.is_file() { fs::read(path).unwrap_or_default() } else { Vec::new() };
+    anyhow::ensure!(
+        old.is_empty() || old == content || report::is_output(&String::from_utf8_lossy(&old)),
+        "{} exists and is not a report of this program; remove it, or name another file",
+        path.display()
+    );
 
     fs::write(path, content)
         .with_context(|| format!("cannot write {}; name another file", path.display()))
@@ -319,7 +328,7 @@ fn convert(
         ("initial", (!reading.initial.is_null()).then(|| reading.initial.to_string())),
     ]);
     if !flags.is_empty() {
-        eprintln!(
+        notice!(
             "note: the two formats have different defaults; to get the same verdict, check with \
              {}",
             flags.join(" ")

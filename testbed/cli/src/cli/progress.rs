@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
+use testbed::notice;
 
 /// If stderr is not a terminal: the time of the first line. The pauses between further lines grow,
 /// up to a maximum.
@@ -38,7 +39,7 @@ impl Progress {
         let mut next_line = self.next_line.lock();
         if self.bar.is_hidden() && elapsed >= *next_line {
             *next_line = elapsed + elapsed.min(LINE_INTERVAL_MAX);
-            eprintln!("{} {}", FormattedDuration(elapsed), self.bar.message());
+            notice!("{} {}", FormattedDuration(elapsed), self.bar.message());
         }
     }
 }

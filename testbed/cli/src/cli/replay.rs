@@ -14,6 +14,7 @@ use search::fit;
 use search::planner::Planner;
 use testbed::error::Error;
 use testbed::judge::{Judge, Judgement, Outcome, Replay, Sought};
+use testbed::notice;
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::output::timeline::{self, Focus};
@@ -189,7 +190,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
 
     match inside::check_stopped(inspection.until.as_ref(), &result) {
         // The timeline has shown why the run has ended early.
-        Err(missed) if judgement.outcome >= Outcome::Error => eprintln!("note: {missed}"),
+        Err(missed) if judgement.outcome >= Outcome::Error => notice!("note: {missed}"),
         checked => checked?,
     }
 

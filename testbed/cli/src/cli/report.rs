@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use clap::Args;
 use testbed::error::Error;
 use testbed::judge::Outcome;
+use testbed::notice;
 use testbed::output::report::Report;
 use testbed::output::run_dir::write_file;
 use testbed::run::redaction::masked;
@@ -66,7 +67,7 @@ impl ReportFlags {
         if let Some(out) = out
             && let Err(error) = save(report, out)
         {
-            eprintln!("warning: {error}"); // The outcome still holds.
+            notice!("warning: {error}"); // The outcome still holds.
         }
 
         self.print(report);
@@ -87,7 +88,7 @@ pub(super) fn unless_failed<T: Default>(
 ) -> Result<T, Error> {
     match written {
         Err(error) if outcome.outweighs_error() => {
-            eprintln!("warning: {error}");
+            notice!("warning: {error}");
             Ok(T::default())
         }
         other => other,

@@ -15,6 +15,7 @@ use search::batch::{RunnerConfig, run_until_error};
 use search::pool;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
+use testbed::notice;
 use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
@@ -28,7 +29,7 @@ use self::agenda::Agenda;
 use super::backend::backends;
 use super::report::{ReportFlags, unless_failed};
 use super::seeds::SeedFlags;
-use super::selection::{MemoryLimit, OutputFlags, Selection, fault_name};
+use super::selection::{MemoryLimit, OutputFlags, Selection, fault_name, here};
 use super::{Host, print, runs_dir};
 
 /// Flags of `run`.
@@ -115,6 +116,7 @@ fn findings_or_scenarios(
         named.clear();
     }
 
+    here::refuse_systems(&named)?;
     if flags.faults.is_some() {
         if flags.suite.is_some() || named.iter().any(|name| name != "random") {
             let why = "only the scenario `random` takes --faults, since all others and findings \
@@ -278,7 +280,7 @@ fn run_with_progress(
         } else {
             format!("with {seconds} s of workload in all")
         };
-        eprintln!("{runs} {load}, on the backend {}", backend.name());
+        notice!("{runs} {load}, on the backend {}", backend.name());
         bar.enable_steady_tick(Duration::from_secs(1));
     }
 
@@ -293,7 +295,7 @@ fn run_with_progress(
                 report.seed,
                 Judge::of(scenario).run(report).outcome
             );
-            bar.suspend(|| eprintln!("{}", masked(&line)));
+            bar.suspend(|| notice!("{}", masked(&line)));
         }
     });
     bar.finish_and_clear();

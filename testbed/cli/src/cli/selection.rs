@@ -11,6 +11,7 @@ use search::fit::MEMORY_LIMIT;
 use testbed::date::{Date, TODAY_VARIABLE};
 use testbed::error::Error;
 use testbed::name::Name;
+use testbed::notice;
 use testbed::problem::listed;
 use testbed::run::redaction::environment;
 use testbed::secrets;
@@ -485,7 +486,7 @@ impl SelectedSystem {
     pub(super) fn note_untested(&self, workloads: &[WorkloadKind]) {
         if !workloads.is_empty() {
             let name = &self.sut.system.name;
-            eprintln!("note: these workloads of {name} are not tested: {}", listed(workloads));
+            notice!("note: these workloads of {name} are not tested: {}", listed(workloads));
         }
     }
 

@@ -16,6 +16,7 @@ use search::finding::{self, SavedFinding};
 use search::pool;
 use search::soak::{self, Config, Keep, Tally, Unattended};
 use testbed::error::Error;
+use testbed::notice;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
@@ -28,7 +29,7 @@ use testbed::workload::WorkloadKind;
 use self::terminal::Terminal;
 use super::backend::{Inspection, backends};
 use super::report::ReportFlags;
-use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection, fault_name};
+use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection, fault_name, here};
 use super::{Host, names, parse_flags, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
@@ -163,6 +164,7 @@ impl FromStr for Slice {
 /// Runs a soak and prints its findings.
 pub(super) fn run(host: Host, mut flags: SoakFlags) -> Result<ExitCode, Error> {
     flags.report.clone().around(&flags.out_dir(), || {
+        here::refuse_systems(&flags.scenarios)?;
         flags.selection = flags.selection.or_found_here(host)?;
         if flags.faults.is_none() && flags.scenarios.is_empty() {
             flags.faults.clone_from(&flags.selection.default_faults);
@@ -252,9 +254,10 @@ fn select_and_run(host: Host, flags: &SoakFlags) -> Result<ExitCode, Error> {
     ));
 
     let tally = terminal.watch(|| soak::soak(backend, &config, tally, &terminal))?;
+    let mut report = saved::added_to(soak::report(&tally, &config.out), still_failing);
+    report.notes.extend(terminal.interruption());
     drop(terminal);
 
-    let report = saved::added_to(soak::report(&tally, &config.out), still_failing);
     print(&report.to_string());
     print(&line_about_page(&tally.name, &report, &config.out));
     flags.report.finish(&report, Some(&config.out))
@@ -265,7 +268,7 @@ fn line_about_page(name: &str, report: &Report, out: &Path) -> String {
     match soak::write_page(name, report, out, &runs_dir()) {
         Ok(page) => format!("Report: {}\n", quoted(&page.to_string_lossy())),
         Err(error) => {
-            eprintln!("warning: there is no report: {error}");
+            notice!("warning: there is no report: {error}");
             String::new()
         }
     }

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use checker::text::{printable, quoted};
 use serde_json::Value;
+use testbed::notice;
 use testbed::run::redaction::masked;
 
 use super::project::Project;
@@ -33,9 +34,7 @@ impl<'a> Compose<'a> {
         let overrides = ["override.yaml", "override.yml"].map(|end| file.with_extension(end));
         for skipped in overrides.iter().filter(|path| path.exists()) {
             let name = skipped.file_name().unwrap_or_default().display();
-            eprintln!(
-                "warning: {name} is not read; to test both, name them in `include` of a file"
-            );
+            notice!("warning: {name} is not read; to test both, name them in `include` of a file");
         }
 
         let works = |program: &&[&str]| {
@@ -72,7 +71,7 @@ impl<'a> Compose<'a> {
         names.dedup_by_key(|name| project.image_of(name));
 
         if !names.is_empty() {
-            eprintln!("building {}", names.join(", "));
+            notice!("building {}", names.join(", "));
             self.run(&[&["build"], &names[..]].concat())?;
         }
         Ok(())
@@ -102,7 +101,7 @@ impl<'a> Compose<'a> {
         for warning in
             stderr.lines().filter(|line| arguments == ["config"] && line.contains("variable"))
         {
-            eprintln!("warning: Compose says: {}", printable(warning));
+            notice!("warning: Compose says: {}", printable(warning));
         }
         Ok(stdout)
     }

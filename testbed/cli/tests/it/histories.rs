@@ -152,6 +152,19 @@ fn check_writes_the_file_that_out_names_and_keeps_its_verdict() {
     }
     assert_eq!(check("missing/a.html").0, Some(1));
     assert_eq!(check("a.txt").0, Some(2));
+
+    // Regression: `--out package.json` replaced that file.
+    for name in ["b.html", "b.svg", "b.json", "b.jsonl", "b.edn"] {
+        let (_, ours) = check(name);
+        let write = |text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+
+        write(&format!("{ours}\n"));
+        let is_history = name.ends_with("jsonl") || name.ends_with("edn");
+        assert_eq!(check(name).1.len(), ours.len() + usize::from(is_history), "{name}");
+
+        write("mine");
+        assert_eq!(check(name), (Some(1), "mine".to_owned()));
+    }
 }
 
 #[test]

@@ -38,6 +38,9 @@ fn directory_with_no_system_or_with_two_is_refused() {
     site.write("node.toml", "run = []\nworkload = 'echo'");
     site.line("soak").explains(2, &[]);
     site.line("init").assert(2, &["node.toml already exists"]);
+    site.line("soak node.toml").assert(2, &["write --system node.toml"]);
+    site.script("mine.sh", "#!/bin/sh");
+    site.line("run mine.sh").assert(2, &["write --bin mine.sh"]);
     site.write("system.toml", "");
     site.line("soak").explains(2, &["both"]);
 }
@@ -83,8 +86,12 @@ fn soak_tests_its_saved_findings_first() {
     assert!(other.text.contains("it needs the fault power_loss"), "{}", other.text);
 
     site.script("journal.py", &journal.replace("no-sync", "mended"));
-    let fixed = site.line("soak --runs 1");
-    assert!(fixed.code != 1 && fixed.text.contains("no longer fails"), "{}", fixed.text);
+
+    // Regression: with another flag, only the recorded seed was tried, and nothing was printed.
+    for flags in ["", "--env UNUSED=1"] {
+        let fixed = site.line(&format!("soak --runs 1 {flags}"));
+        assert!(fixed.code != 1 && fixed.text.contains("new seeds passed"), "{}", fixed.text);
+    }
 }
 
 /// Regression: the finding kept its three nodes, and so failed the corrected system for ever.
@@ -118,6 +125,10 @@ fn finding_counts_only_with_its_setting() {
 
     site.write("system.toml", &safe.replace(r#"default = "always""#, r#"default = "no""#));
     soak("").assert(1, &["still fails"]);
+
+    site.write("system.toml", &safe.replace("--appendfsync {appendfsync}", "--appendfsync always"));
+    let ended = soak("--runs 1 --set appendfsync=no");
+    assert!(ended.code != 1 && ended.text.contains("only its recorded seed"), "{}", ended.text);
 }
 
 /// Regression: `run` crashed a node whose file says that it need not survive that.

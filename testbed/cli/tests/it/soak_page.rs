@@ -105,6 +105,7 @@ fn running_soak_is_no_pass_until_ctrl_c_ends_it() {
 
     assert!(index.contains("still running") && xml.contains("<error "));
     assert_agree(&site, &Ended { code, ..Ended::default() }, 0, "No failure");
+    assert!(read(&site, "runs/soak/report.json").contains("a signal has ended the soak"));
 }
 
 #[test]

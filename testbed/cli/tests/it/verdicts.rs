@@ -230,6 +230,9 @@ fn lost_output_hides_no_failure() {
     }
 
     site.shell("bin/splitbrain run no-faults -- false >/dev/full").assert(1, &[]);
+    site.shell("bin/splitbrain run no-faults --junit /dev/full -- false 2>/dev/full")
+        .assert(1, &[]);
+    site.shell("bin/splitbrain run no-such-scenario 2>/dev/full").assert(2, &[]);
     site.shell("mkdir blocked; touch blocked/no-faults.command").assert(0, &[]);
     site.line("run no-faults --out blocked -- false").fails(&["exit_code"], &[]);
 }

@@ -20,6 +20,7 @@ use super::repeat;
 use super::result::stacks::{Incidents, ProcessStacks, StackRequest, Stacks};
 use super::result::{Cause, Failure, RunResult, SeedReport};
 use super::runner::{is_stuck, run_checked};
+use crate::notice;
 use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
 
@@ -74,7 +75,7 @@ pub fn run_again(
 
     let parent = cores_in.map_or_else(std::env::temp_dir, Path::to_owned);
     let dir = private_dir(&parent)
-        .inspect_err(|error| eprintln!("warning: no stacks: {}: {error}", parent.display()))
+        .inspect_err(|error| notice!("warning: no stacks: {}: {error}", parent.display()))
         .ok()?;
     let crashes = incidents.crashes.clone();
     let request = StackRequest { crashes, at_end, gdb: gdb.into(), dir: dir.path().to_owned() };

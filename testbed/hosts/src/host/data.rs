@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use testbed::notice;
 use walkdir::WalkDir;
 
 use super::confined::Dir;
@@ -110,7 +111,7 @@ pub(crate) fn keep(
     });
 
     if let Err(error) = &kept {
-        eprintln!("warning: the data of the nodes is not kept: {error}");
+        notice!("warning: the data of the nodes is not kept: {error}");
     }
     kept.ok()
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use checker::text::printable;
+use testbed::notice;
 
 use crate::error::ImageError;
 
@@ -60,7 +61,7 @@ impl Source {
             return Err(ImageError::NoProgram);
         }
 
-        eprintln!("pulling the image {name}");
+        notice!("pulling the image {name}");
         match engine {
             Some(program) => output(program, &["pull", name]).and_then(|_| inspect(program)),
             None => Ok(in_registry),

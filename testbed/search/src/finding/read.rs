@@ -14,7 +14,7 @@ use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
-use super::flags::{Portable, value_of};
+use super::flags::value_of;
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };
@@ -129,12 +129,6 @@ impl SavedFinding {
     #[must_use]
     pub fn is_own(&self) -> bool {
         trust::is_own(&self.manifest)
-    }
-
-    /// Whether it was found with the flags with which this scenario was read.
-    #[must_use]
-    pub fn has_flags_of(&self, scenario: &Scenario) -> bool {
-        self.manifest.flags == Portable::of(scenario).flags
     }
 
     /// Name of the scenario whose run is recorded.

@@ -78,7 +78,7 @@ pub(super) fn check_version(dir: &Path) -> Result<(), SoakDirError> {
         return Err(SoakDirError::NoVersion { dir: dir.to_owned() });
     };
 
-    let found: Version = read(&file, &text)?;
+    let found: Version = serde_json::from_str(&text).map_err(|_| SoakDirError::Foreign { file })?;
     let current = Version::current();
     if found != current {
         return Err(SoakDirError::OtherVersion {

@@ -7,6 +7,7 @@ use hosts::stdio::{Log, Stdio};
 use hosts::traced::Virtual;
 use search::finding::SavedFinding;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::run::backend::Backend;
 
 use super::{Backends, Inspection};
@@ -76,7 +77,7 @@ impl Backends for Programs {
         if backend.is_real_time() {
             static NOTE: Once = Once::new();
             NOTE.call_once(|| {
-                eprintln!(
+                notice!(
                     "note: in real time, the backend {} protects nothing: programs can change your files",
                     backend.name()
                 );

@@ -14,6 +14,7 @@ use checker::text::quoted;
 use parking_lot::Mutex;
 use rand::Rng as _;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::paths::{Cache, relative};
 use testbed::seed::stream;
 use testbed::workload::shell_line;
@@ -199,11 +200,11 @@ impl<'a> Build<'a> {
         let panicking = doc_tests.filter(|test| test.should_panic).count();
         let is_explained = panicking > 0 && printed.matches(" ... FAILED\n").count() == panicking;
         if !status.success() && !is_explained {
-            eprint!("{printed}");
+            notice!("{}", printed.trim_end());
             return Err(io::Error::other("it has failed; correct the errors above"));
         }
         if is_explained {
-            eprintln!("note: ignore that error; the doc tests that should panic have not run yet");
+            notice!("note: ignore that error; the doc tests that should panic have not run yet");
         }
         if calls.is_empty() {
             return Err(io::Error::other("it has started no program; check its arguments"));

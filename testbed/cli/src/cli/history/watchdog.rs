@@ -12,6 +12,7 @@ use std::{
 };
 
 use checker::{Limits, limits::Limit, text::printable};
+use testbed::notice;
 
 /// Time between two measurements. A check can fill about 5 MB in it.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -94,7 +95,7 @@ fn wait(limits: &Limits, ended: &Receiver<()>) -> Option<Limit> {
         }
 
         if used.time >= next_progress {
-            eprintln!("[{} s] {}", used.time.as_secs(), printable(&limits.progress.to_string()));
+            notice!("[{} s] {}", used.time.as_secs(), printable(&limits.progress.to_string()));
             next_progress = used.time + PROGRESS_INTERVAL;
         }
     }

@@ -11,6 +11,7 @@ use search::fit;
 use search::planner::Planner;
 use search::pool;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::output::run_dir;
 use testbed::plan::Plan;
 use testbed::run::repeat::calls::{self, Comparison};
@@ -69,7 +70,7 @@ pub(super) fn run(flags: Flags) -> Result<ExitCode, Error> {
     let seeds: Vec<u64> =
         flags.seeds.chosen().or(single).unwrap_or(Seeds::counted(1, SEEDS)).iter().collect();
     let all = counted(seeds.len(), "seed");
-    eprintln!("{all} of {} on {label}, each run twice", scenario.id);
+    notice!("{all} of {} on {label}, each run twice", scenario.id);
 
     for seeds in seeds.chunks(pool::jobs(&*backend, flags.jobs)) {
         let run = |seed: &u64| run_twice(flags, &planner.plan(*seed));

@@ -12,6 +12,7 @@ use checker::text::quoted;
 use clap::Args;
 use search::draw::periodic;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::output::run_dir::write_file;
 use testbed::run::repeat::hash;
 use testbed::spec::scenario::{PeriodicFault, SystemUnderTest};
@@ -192,7 +193,7 @@ fn write_and_run(flags: Flags) -> Result<ExitCode, Error> {
     let scenario = tested.parse("", "", &text).map_err(scenario::in_terms_of_flags)?.scenario;
     text += &scenario::expectations(&flags, &scenario.checks().all())?;
     if flags.faults.iter().any(|fault| !periodic::affects(*fault, &scenario)) {
-        eprintln!("note: a single node has no links, so network faults have no effect");
+        notice!("note: a single node has no links, so network faults have no effect");
     }
 
     // The name depends on the flags, so that the replay command of an earlier test stays valid.

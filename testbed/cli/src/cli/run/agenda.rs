@@ -5,6 +5,7 @@ use std::path::Path;
 use search::fit;
 use serde_json::json;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::output::matrix::Row;
 use testbed::output::run_dir;
 use testbed::run::backend::Backend;
@@ -118,7 +119,7 @@ impl<'a> Agenda<'a> {
     /// Prints what is left out, and which results will say little about their system.
     pub(super) fn print_notes(&self) {
         for Row { scenario, system, why, .. } in &self.left_out {
-            eprintln!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
+            notice!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
         }
 
         for Batch { file, seeds } in &self.batches {
@@ -126,7 +127,7 @@ impl<'a> Agenda<'a> {
                 && (seeds.len() as u64) < templates.timeline_count()
             {
                 let count = templates.timeline_count();
-                eprintln!("note: some test commands exclude each other; --runs {count} has all");
+                notice!("note: some test commands exclude each other; --runs {count} has all");
             }
         }
 
@@ -135,13 +136,13 @@ impl<'a> Agenda<'a> {
             let id = &scenario.id;
             let label = scenario.label();
             if let Some(fault) = scenario.untolerated() {
-                eprintln!(
+                notice!(
                     "note: {id} has the fault {fault}, which {label} does not claim to tolerate"
                 );
             }
 
             if scenario.checks().promise_nothing() {
-                eprintln!(
+                notice!(
                     "note: {label} promises nothing for the workload {}, so a violation does not \
                      fail {id}",
                     scenario.workload.kind

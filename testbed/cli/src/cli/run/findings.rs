@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use checker::text::counted;
+use checker::text::{counted, quoted};
 use search::finding::{self, ORIGINAL, SavedFinding};
 use search::fit;
 use search::pool;
 use search::regression::{FailedRun, Regression};
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
+use testbed::notice;
 use testbed::output::matrix::{Matrix, Row};
 use testbed::output::report::{Case, Report};
 use testbed::output::run_dir::{self, Reproduction};
@@ -59,7 +60,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
                 let case = case::of_error(&dir, &error);
-                eprintln!("error: {}: {}", case.name, masked(&case.reason));
+                notice!("error: {}: {}", case.name, masked(&case.reason));
                 let row = Row::of_case(&case);
                 (case, row)
             }
@@ -67,7 +68,7 @@ pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCod
         cases.push(case);
 
         if let Err(error) = (Matrix { rows: vec![row], soaks: Vec::new() }).write(&out) {
-            eprintln!("warning: {error}"); // The outcome still holds.
+            notice!("warning: {error}"); // The outcome still holds.
         }
     }
 
@@ -91,24 +92,32 @@ pub(super) fn report_of(named: &[String], flags: &Flags) -> Result<Report, Error
     Ok(Report::of_cases(cases))
 }
 
-/// Tests a finding of an earlier soak, with none of its own flags. Returns its result if it still
-/// fails, and prints any result that says something. `is_thorough` adds new seeds to its own.
+/// Tests a finding of an earlier soak, with none of its own flags, and prints the result. Returns
+/// it if the finding still fails.
 ///
 /// Any other result is left to the search that follows, which has the last word.
 pub(in crate::cli) fn retest(
     saved: SavedFinding,
     flags: &Flags,
     out: &Path,
-    is_thorough: bool,
 ) -> Result<Option<Case>, Error> {
-    let test = FindingTest::new(None, saved, &flags.selection, flags)?;
-    let seeds = (!is_thorough).then(Vec::new);
-    let Tested { case, breaks_promise, .. } =
-        FindingTest { seeds, ..test }.run(flags, Some(out))?;
+    let dir = quoted(&saved.dir.to_string_lossy());
 
-    // A failure that breaks no promise has become a known one.
-    if breaks_promise || (is_thorough && case.outcome() != Some(Outcome::Fail)) {
+    // Without a rate, no number of new seeds could show that the bug is gone.
+    let has_rate = saved.manifest.test.rate.failed > 0;
+    let seeds = (!has_rate).then(Vec::new);
+    let test = FindingTest { seeds, ..FindingTest::new(None, saved, &flags.selection, flags)? };
+    let Tested { case, breaks_promise, .. } = test.run(flags, Some(out))?;
+
+    if case.outcome() == Some(Outcome::Fail) && !breaks_promise {
+        notice!("note: the finding {dir} still shows its failure, which is now a known one");
+    } else if breaks_promise || has_rate {
         print(&format!("{case}\n"));
+    } else {
+        notice!(
+            "note: the finding {dir} has no rate, so only its recorded seed was tried, and the bug \
+             may still be there; `splitbrain run {dir}` tries more seeds"
+        );
     }
     Ok(breaks_promise.then_some(case))
 }

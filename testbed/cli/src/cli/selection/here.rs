@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 use testbed::error::Error;
+use testbed::notice;
 use testbed::spec::scenario::{Random, Scenario};
 use testbed::workload::WorkloadKind;
 
@@ -55,6 +56,25 @@ pub(in crate::cli) fn compose_file() -> Option<&'static str> {
     COMPOSE_FILES.into_iter().find(|name| Path::new(name).is_file())
 }
 
+/// Refuses a system or a program in the place of a scenario, and names the flag that it lacks.
+pub(in crate::cli) fn refuse_systems(scenarios: &[String]) -> Result<(), Error> {
+    for argument in scenarios.iter().filter(|argument| Path::new(argument).is_file()) {
+        let is_named = |name: &&str| Path::new(argument).ends_with(name);
+        let content = fs::read(argument).unwrap_or_default();
+
+        let (what, flag) = if [SYSTEM_FILE, NODE_FILE].iter().chain(&COMPOSE_FILES).any(is_named) {
+            ("a system", "--system")
+        } else if content.starts_with(b"#!") || content.starts_with(b"\x7fELF") {
+            ("a program", "--bin")
+        } else {
+            continue;
+        };
+        let why = format!("{argument} is {what}, not a scenario; write {flag} {argument}");
+        return Err(Error::Usage(why));
+    }
+    Ok(())
+}
+
 impl Selection {
     /// Adds the system in the working directory, unless the flags name what to test.
     pub(in crate::cli) fn or_found_here(mut self, host: Host) -> Result<Self, Error> {
@@ -68,7 +88,7 @@ impl Selection {
         // A command can also run alone, and its replay must not depend on the files around it.
         if self.has_command() {
             if let Some(file) = system_file.or_else(compose_file) {
-                eprintln!("note: the command runs alone; to run it against {file}, add -s {file}");
+                notice!("note: the command runs alone; to run it against {file}, add -s {file}");
             }
             return Ok(self);
         }
@@ -100,7 +120,7 @@ impl Selection {
         let (Some(program), Ok(file)) = (&self.program.bin, NodeFile::read()) else { return };
         let tested = [std::slice::from_ref(program), &self.command.arguments].concat();
         if tested != file.run {
-            eprintln!(
+            notice!(
                 "note: this tests `{}`, although {NODE_FILE} names `{}`; add -s {NODE_FILE} for that",
                 tested.join(" "),
                 file.run.join(" ")

@@ -8,6 +8,7 @@ use search::finding::{self, SavedFinding};
 use search::soak::Config;
 use testbed::error::Error;
 use testbed::judge::{Judgement, Outcome};
+use testbed::notice;
 use testbed::output::report::{Case, Report};
 use testbed::run::backend::Backend;
 use testbed::spec::scenario::{Random, Scenario, SystemUnderTest};
@@ -39,7 +40,7 @@ pub(super) fn still_failing(
             Err(Error::Interrupted) => return Err(Error::Interrupted),
             Err(error) => {
                 let dir = quoted(&dir.to_string_lossy());
-                eprintln!("note: the finding {dir} is not tested again: {error}");
+                notice!("note: the finding {dir} is not tested again: {error}");
             }
         }
         if !failing.is_empty() && flags.ends_at_failure() {
@@ -82,11 +83,9 @@ fn retest(saved: SavedFinding, flags: &SoakFlags, config: &Config) -> Result<Opt
         return Err(Error::Usage(format!("it needs {why}, which this soak leaves out")));
     }
 
-    // New seeds say little after a change of the flags, or if the bug's rate is not known.
-    let is_thorough = saved.has_flags_of(own) && saved.manifest.test.rate.failed > 0;
     let run_flags =
         run::Flags::of_soak(flags.selection.clone(), flags.out.clone(), flags.jobs, flags.limit);
-    findings::retest(saved, &run_flags, &config.out, is_thorough)
+    findings::retest(saved, &run_flags, &config.out)
 }
 
 /// A `--set` of the finding that the soak lacks. Its scenario keeps the value, so it would test a

@@ -68,6 +68,13 @@ impl<'a> Terminal<'a> {
         })
     }
 
+    /// Says so if a signal has ended the soak, whose verdict then covers less than was asked for.
+    pub(super) fn interruption(&self) -> Option<String> {
+        let time = FormattedDuration(self.elapsed());
+        let note = format!("a signal has ended the soak after {time}; --resume continues it");
+        self.is_interrupted.load(Ordering::Relaxed).then_some(note)
+    }
+
     fn keep_time(&self, ended: &Receiver<()>) {
         while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let has_overtime =

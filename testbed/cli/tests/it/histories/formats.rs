@@ -77,8 +77,8 @@ fn flags_change_the_reading_and_the_output_names_it() {
 
 #[test]
 fn converted_histories_keep_their_verdicts_with_the_flags_that_convert_names() {
-    let dir = tempfile::tempdir().unwrap();
     for (path, verdict) in super::of_models() {
+        let dir = tempfile::tempdir().unwrap();
         for name in ["converted.jsonl", "converted.edn"] {
             let converted = dir.path().join(name).display().to_string();
             let note =

@@ -29,6 +29,7 @@ pub enum Cause {
 
 /// Reason why a run fails, regardless of the guarantees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, IntoStaticStr)]
+#[cfg_attr(test, derive(strum::VariantNames))]
 #[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
@@ -471,5 +472,24 @@ impl fmt::Display for Failure {
             _ => "",
         };
         write!(f, "{label}{}", self.reason())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use strum::VariantNames as _;
+
+    use super::*;
+
+    /// `explain` reads the glossary. The failures of a command are those of the check `exit_code`.
+    #[test]
+    fn glossary_has_each_kind() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/testbed/glossary.md");
+        let glossary = std::fs::read_to_string(path).unwrap();
+
+        for kind in Failure::VARIANTS {
+            let is_of_command = ["command_failed", "command_hangs"].contains(kind);
+            assert!(is_of_command || glossary.contains(&format!("- **{kind}**: ")), "{kind}");
+        }
     }
 }

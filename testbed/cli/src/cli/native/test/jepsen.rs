@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use testbed::error::Error;
+use testbed::notice;
 
 /// The nodes without any flag: `n1` to `n5`.
 const DEFAULT_NODES: Nodes = Nodes { first: 1, count: 5 };
@@ -88,7 +89,7 @@ impl JepsenFlags {
         let count = u16::try_from(names.len()).unwrap_or(u16::MAX);
         let last = count - 1 + first;
         if !(first..=last).all(|number| names.contains(&&*format!("n{number}"))) {
-            eprintln!("note: nodes have consecutive names here, so these are n{first} to n{last}");
+            notice!("note: nodes have consecutive names here, so these are n{first} to n{last}");
         }
         Ok(Nodes { first, count })
     }

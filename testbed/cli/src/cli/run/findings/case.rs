@@ -7,9 +7,10 @@ use search::finding::{Manifest, SavedFinding};
 use search::rate::Rate;
 use search::regression::{FailedRun, TestResult};
 use testbed::error::Error;
-use testbed::judge::{self, Judgement, Outcome};
+use testbed::judge::{self, Judge, Judgement, Outcome};
 use testbed::output::report::Case;
 use testbed::run::repeat::recorded;
+use testbed::run::result::Symptom;
 
 const BLIND: &str = "it is not known whether the test that failed has run again; that takes a runner \
                      which lists its tests, or writes a report to $SPLITBRAIN_JUNIT";
@@ -26,6 +27,7 @@ pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
     if let Some(failure) = &result.failure {
         lines.push(failed(failure, &finding.what));
         lines.extend(failure.symptom.why(&failure.report));
+        lines.extend(beyond_known(failure));
     } else if judgement.outcome.is_success() {
         lines.push(format!("the recorded seed no longer fails, and {passed}"));
         lines.push(if result.is_blind { BLIND.to_owned() } else { strength(rate, passes) });
@@ -76,6 +78,18 @@ fn failed(FailedRun { scenario, symptom, report, .. }: &FailedRun, recorded: &st
         what if symptom.has_name(recorded) => format!("{run} still fails: {what}"),
         what => format!("{run} fails: {what} (the recorded failure was: {recorded})"),
     }
+}
+
+/// What else fails the run, if its failure is listed as known. One anomaly often violates several
+/// checks, and listing the first is then not enough.
+fn beyond_known(FailedRun { scenario, symptom, report, .. }: &FailedRun) -> Option<String> {
+    let judge = Judge::of(scenario);
+    if !judge.is_known(symptom) || judge.run(report).outcome != Outcome::Fail {
+        return None;
+    }
+
+    let others = Vec::from_iter(judge.causes(report).iter().map(Symptom::name));
+    Some(format!("known_failures lists that failure, but not these: {}", others.join(", ")))
 }
 
 /// Another value of a variable may be the fix, or may only hide the bug. The user knows which.
