@@ -101,6 +101,8 @@ struct State {
     missed: Missed,
     /// Hosts that a fault has killed, stopped, paused, or given a reason to exit.
     faulty: BTreeSet<Endpoint>,
+    /// The crashes of hosts that a fault has asked to stop.
+    shutdown_crashes: Vec<Failure>,
     /// Hosts that have started more than once.
     restarted: BTreeSet<Endpoint>,
     supervised: BTreeMap<Endpoint, Supervised>,
@@ -219,9 +221,9 @@ impl ServerCluster {
         }
     }
 
-    /// Looks for hosts that have exited without a fault.
+    /// Looks for hosts that have exited without a fault, or have crashed in a shutdown.
     async fn check_hosts(&self) -> Vec<Failure> {
-        let mut failures = Vec::new();
+        let mut failures = self.state().shutdown_crashes.clone();
 
         // A fault may begin or end while the states are read, so both moments count.
         let faulty_before = self.state().faulty.clone();

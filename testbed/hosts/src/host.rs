@@ -69,7 +69,7 @@ use self::disks::Disks;
 use self::launch::{Launch, NativeProcess, Process};
 use self::layout::{Exit, Layout};
 use self::listener::Listener;
-use self::process::Signal;
+use self::process::{Signal, is_crash};
 use self::relay::Relay;
 use crate::error::Error;
 
@@ -243,6 +243,8 @@ pub(crate) struct State {
     pub(crate) is_alive: bool,
     /// How the first of them has ended, if one has, with the end of its log.
     pub(crate) ended: Option<String>,
+    /// The same for the first that has crashed with a signal such as `SIGSEGV`.
+    pub(crate) crashed: Option<String>,
     /// Whether it is started again after that.
     pub(crate) restarts: bool,
     /// Whether it has ended with success, as a server does that goes to the background.
@@ -271,8 +273,13 @@ impl State {
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 
+        let crashed = programs.iter_mut().find_map(|program| {
+            if is_crash(program.ended()?) { program.exit_summary() } else { None }
+        });
+
         Self {
             ended,
+            crashed,
             restarts,
             has_detached,
             lacks_program,

@@ -84,7 +84,7 @@ pub(super) fn run(host: Host, name: &str) -> Result<ExitCode, Error> {
     match Topic::ALL.into_iter().find(|topic| topic.heading().0 == name) {
         Some(Topic::Systems) => print_systems()?,
         Some(topic) => print_entries(&topic.entries(host)),
-        None => print(&in_any_number(name).ok_or_else(|| unknown(host, name))?),
+        None => print(&as_printed(name).ok_or_else(|| unknown(host, name))?),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -118,9 +118,12 @@ fn index(host: Host) -> String {
     )
 }
 
-/// Explains a name, or else its singular.
-fn in_any_number(name: &str) -> Option<String> {
-    explanation(name).or_else(|| explanation(name.strip_suffix('s')?))
+/// Explains a name as the output has it: also in the plural, with an article, or with the kind of
+/// its violation.
+fn as_printed(name: &str) -> Option<String> {
+    let kind = name.split_once(": ").map(|(check, _)| check);
+    let forms = [Some(name), name.strip_suffix('s'), name.strip_prefix("a "), kind];
+    forms.into_iter().flatten().find_map(explanation)
 }
 
 /// All meanings of a name. Beside a file, the others are comments, so that it can be saved.
@@ -267,9 +270,10 @@ mod tests {
     fn words_of_a_summary_are_explained_in_any_spelling() {
         let words = "crash points,kinds,shrunk,serving,idle,journaled,strict,timeouts,left out,\
                      ok operations,too little was tested,indeterminate,final-read,virtual,local,\
-                     can_lose,tolerates,recovery_timeout,no lost write,G-single";
+                     can_lose,tolerates,recovery_timeout,no lost write,G-single,a node stopped,\
+                     set: duplicated,lasting";
         for word in words.split(',') {
-            assert!(in_any_number(word).is_some(), "{word} is not explained");
+            assert!(as_printed(word).is_some(), "{word} is not explained");
         }
     }
 

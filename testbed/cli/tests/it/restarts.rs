@@ -1,8 +1,8 @@
-//! `restart`, and the cache of a first start.
+//! `restart`, shutdowns, and the cache of a first start.
 //!
 //! Goal: a supervisor hides no failure that lasts, and a cache changes no verdict.
 
-use crate::program::Site;
+use crate::program::{Ended, Site};
 
 /// A store, and a worker that exits whenever it cannot reach that.
 const SYSTEM: &str = r#"
@@ -73,4 +73,38 @@ fn result_of_init_is_cached_by_its_inputs() {
     assert!(has_migrated());
     site.line("run no-faults -s system.toml --seed 1 -- sh test.sh")
         .assert(0, &["each run repeats the first start"]);
+}
+
+/// Runs a server that `fault` takes down once. It first runs the commands of `prelude`.
+fn with_prelude(fault: &str, prelude: &str) -> Ended {
+    let site = Site::new();
+    let system = format!(
+        "nodes = 1\nlog_failures = ['^panic: ']\n[[process]]\n\
+         run = '''{prelude}; redis-server --protected-mode no >/dev/null & wait'''"
+    );
+    site.write("system.toml", &system);
+    site.write(
+        "down.toml",
+        &format!("name = 'x'\n[[fault]]\nat = '1s'\n{fault} = 'all'\nfor = '1s'"),
+    );
+    site.write("test.sh", "for i in $(seq 20); do redis-cli -h n1 ping; sleep 0.3; done");
+    site.line("run down.toml -s system.toml --seed 1 -- sh test.sh")
+}
+
+/// Regression: every end of a server was excused by the fault `stop`.
+#[test]
+#[ignore = "long, needs applications"]
+fn crash_in_a_shutdown_fails_the_run() {
+    with_prelude("stop", "trap 'exit 1' TERM").assert(0, &[]);
+    with_prelude("stop", "trap 'kill -SEGV $$' TERM").fails(&["node_stopped"], &["SIGSEGV"]);
+}
+
+/// Regression: an unfinished line of the last program, or a colour, hid the start of a line.
+#[test]
+#[ignore = "long, needs applications"]
+fn log_failure_is_found_at_the_start_of_a_line_as_a_reader_sees_it() {
+    let second_start = "test -e {dir}/seen && echo 'panic: x'; touch {dir}/seen; printf starting";
+    for prelude in [second_start, r"printf '\033[31mpanic: x\033[0m\n'"] {
+        with_prelude("kill", prelude).assert(1, &["panic: x"]);
+    }
 }

@@ -12,7 +12,7 @@ use checker::{Evidence, Verdict};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::spec::pattern::Pattern;
+use crate::spec::pattern::{Pattern, without_colours};
 
 /// The environment variable with the path of an SDK's output.
 pub const VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
@@ -108,7 +108,7 @@ impl Assertions {
         let matching = log
             .split(b'\n')
             .map_while(Result::ok)
-            .map(|line| String::from_utf8_lossy(&line).trim_end().to_owned())
+            .map(|line| without_colours(&String::from_utf8_lossy(&line)).trim_end().to_owned())
             .find(|line| pattern.matches(line));
 
         let outcome = matching.map_or(Outcome::Met, |line| {

@@ -1,6 +1,8 @@
 //! Regular expressions in scenario files and system files.
 
+use std::borrow::Cow;
 use std::fmt;
+use std::sync::LazyLock;
 
 use regex_lite::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize, Serializer};
@@ -48,6 +50,15 @@ impl Pattern {
     pub fn matches(&self, text: &str) -> bool {
         self.0.is_match(text)
     }
+}
+
+/// The output of a program without its colours, so that a pattern matches what a reader sees.
+pub(crate) fn without_colours(text: &str) -> Cow<'_, str> {
+    static COLOUR: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\x1b\[[0-9;]*m").expect("the pattern is valid"));
+
+    // Most lines have none, and a log can be long.
+    if text.contains('\x1b') { COLOUR.replace_all(text, "") } else { text.into() }
 }
 
 impl TryFrom<String> for Pattern {

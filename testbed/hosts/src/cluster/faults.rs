@@ -7,7 +7,9 @@ use std::time::Duration;
 use testbed::cluster::{
     Cluster as _, Endpoint, ResolvedFault, STOP_TIMEOUT, Unsupported, wait_for_stop,
 };
+use testbed::run::result::Failure;
 use testbed::spec::scenario::{DiskFault, LinkConditions};
+use testbed::spec::system::Restart;
 use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
@@ -42,7 +44,11 @@ impl ServerCluster {
                 self.change_link(from, to, change).await
             }
             ResolvedFault::Kill(host) if is_active => self.kill(host).await,
-            ResolvedFault::Stop(host) if is_active => self.stop(host).await,
+            ResolvedFault::Stop(host) if is_active => {
+                let stopped = self.stop(host).await;
+                self.note_crash_in_shutdown(host).await;
+                stopped
+            }
             ResolvedFault::PowerLoss(host) if is_active => {
                 change_hardware()?;
                 let disks = self.disks().ok_or(Unsupported)?;
@@ -117,6 +123,19 @@ impl ServerCluster {
         let limit = stated.map_or(STOP_TIMEOUT, |period| period.0);
         wait_for_stop(limit, || async { self.call(is_alive).await && is_stopping() }).await;
         Ok(())
+    }
+
+    /// Fails the run if a host has crashed while it shut down. Its exit code does not matter, since
+    /// many servers answer `SIGTERM` with one that is not 0.
+    async fn note_crash_in_shutdown(&self, host: Endpoint) {
+        let state = self.call(|hosts| hosts.states()).await.remove(&host).unwrap_or_default();
+        let is_excused = self.layout.restart(host) != Restart::No
+            || self.disks().is_some_and(|disks| disks.excuses_exit(host));
+
+        if let Some(how) = state.crashed.filter(|_| !is_excused) {
+            let why = format!("{how}\nit was shutting down for the fault `stop`");
+            self.state().shutdown_crashes.push(Failure::NodeStopped { node: host, why });
+        }
     }
 
     /// Starts a host that is down.

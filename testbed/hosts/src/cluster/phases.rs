@@ -202,6 +202,7 @@ impl ServerCluster {
                 Default::default()
             }
             None => {
+                run.failures.append(&mut self.state().shutdown_crashes);
                 let states = self.call(|hosts| hosts.states()).await.into_iter();
                 let for_good = states.filter(|(_, state)| !state.restarts);
                 for_good.filter_map(|(host, state)| Some((host, state.ended?))).collect()

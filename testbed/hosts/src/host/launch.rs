@@ -132,9 +132,10 @@ impl Launch {
                 }
                 None => layout.container(host).expect("it has an image").command.clone().into(),
             };
+            let log = layout.sandbox().append(&log).and_then(at_new_line);
             launches.push(Self {
                 script,
-                log: layout.sandbox().append(&log).map_err(cannot_start(host))?,
+                log: log.map_err(cannot_start(host))?,
                 purpose: Purpose::Server { name: server.name },
             });
         }
@@ -154,6 +155,15 @@ impl Launch {
         let log = File::open("/dev/null")?;
         Ok(Self { script: String::new().into(), purpose: Purpose::Node(node), log })
     }
+}
+
+/// Ends the line that a killed program has left unfinished in its log. Otherwise a pattern with `^`
+/// would miss the first line of the next program.
+fn at_new_line(mut log: File) -> io::Result<File> {
+    if tail(&log, 0, 1).last().is_some_and(|byte| *byte != b'\n') {
+        io::Write::write_all(&mut log, b"\n")?;
+    }
+    Ok(log)
 }
 
 /// A running command with all its descendants. Dropping it kills them.

@@ -75,6 +75,14 @@ pub(crate) fn ending(status: ExitStatus) -> String {
     }
 }
 
+/// Whether a program has died of a bug of its own. A shell passes that on as 128 plus the signal.
+pub(crate) fn is_crash(status: ExitStatus) -> bool {
+    use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV};
+
+    let number = status.signal().or(status.code().map(|code| code - 128)).unwrap_or_default();
+    matches!(Signal::try_from(number), Ok(SIGABRT | SIGBUS | SIGFPE | SIGILL | SIGSEGV))
+}
+
 impl ProcessGroup {
     /// Starts a process, with the standard streams that the command specifies.
     ///

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use checker::Guarantee;
 use clap::builder::PossibleValue;
 use clap::{Arg, Command};
 use clap_complete::Shell;
@@ -58,6 +59,9 @@ fn completed(command: &str, argument: &'static Arg) -> Arg {
     if argument.get_id() == "backend" && argument.get_possible_values().is_empty() {
         names.extend(["virtual", "real", "local", "plain", "docker"].map(str::to_owned));
     }
+    if argument.get_id() == "guarantee" {
+        names.extend(Guarantee::ALL.iter().map(|guarantee| guarantee.name().to_owned()));
+    }
     names.retain(|name| !name.contains(' '));
 
     let mut values = argument.get_possible_values();
@@ -107,6 +111,7 @@ mod tests {
             ("splitbrain soak -s red", "redis-single"),
             ("splitbrain soak --faults p", "power_loss"),
             ("splitbrain test --faults p", "power_loss"),
+            ("splitbrain check --check no_", "no_lost_write"),
             ("splitbrain explain no_", "no_lost_write"),
             ("splitbrain init --example s", "shop"),
         ] {

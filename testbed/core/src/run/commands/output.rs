@@ -10,6 +10,7 @@ use regex_lite::Regex;
 
 use crate::cluster::TestCase;
 use crate::cluster::TestStatus::{self, Failed, Passed, Skipped};
+use crate::spec::pattern::without_colours;
 
 /// Maximum number of lines of an excerpt, and of characters of a line.
 const LINES_MAX: usize = 12;
@@ -104,9 +105,7 @@ pub(super) struct FailedTest {
 
 impl Output {
     pub(super) fn new(text: &str) -> Self {
-        static COLOUR: LazyLock<Regex> = LazyLock::new(|| regex(r"\x1b\[[0-9;]*m"));
-
-        let text = COLOUR.replace_all(text, "").replace('\t', "    ");
+        let text = without_colours(text).replace('\t', "    ");
         let lines = text.lines().map(str::trim_end).filter(|line| !line.is_empty());
         Self(lines.map(str::to_owned).collect())
     }
