@@ -97,7 +97,7 @@ impl ConnectionPool {
 
         let time = if request.is_read() {
             retry.attempt_time()
-        } else if retry.has_time() {
+        } else if retry.has_time_to_send() {
             // An unanswered write is not repeated, so it may use all the remaining time.
             retry.time()
         } else {

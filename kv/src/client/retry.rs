@@ -65,6 +65,12 @@ impl RetryState {
         self.time() > self.reserve
     }
 
+    /// Whether an attempt that has begun may still send its write. This ignores the larger reserve
+    /// after `Busy`, or a busy node would be reported as unreachable when that runs out.
+    pub(super) fn has_time_to_send(&self) -> bool {
+        self.time() > self.timeout / 10
+    }
+
     /// Returns the timeout of one attempt that may be repeated.
     pub(super) fn attempt_time(&self) -> Duration {
         self.time().min(self.attempt_timeout)
