@@ -120,6 +120,20 @@ fn crash_at_a_numbered_call_outlasts_changes_of_the_program() {
     site.line("run finding").fails(&["node_stopped"], &["FileExistsError"]);
 }
 
+/// Regression: both findings kept the numbers of their calls, and passed after the changes.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn crash_in_the_start_up_or_at_a_directory_outlasts_changes_of_the_program() {
+    for bug in ["trips-over-temporary-file", "renames-unsynced-snapshot"] {
+        let site = with_bug(bug);
+        site.line(&format!("soak {SERVER} --crash-points --fail-fast --seed 1000000 --shrink 40"))
+            .assert(1, &["shrunk to"]);
+
+        change_harmlessly(&site);
+        site.line("run runs/soak").assert(1, &["still fails"]);
+    }
+}
+
 #[test]
 #[ignore = "long, needs virtual time"]
 fn power_losses_of_named_nodes_become_one_of_all() {

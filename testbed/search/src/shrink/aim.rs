@@ -7,7 +7,9 @@ use std::time::Duration;
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
 use testbed::fault_event::FaultEvent;
-use testbed::spec::scenario::{Call, End, Group, Pick, Point, ScheduledFault, Side, Start, Target};
+use testbed::spec::scenario::{
+    Call, CallKind, End, Group, Pick, Point, ScheduledFault, Side, Start, Target,
+};
 
 use super::{Shrinker, candidates, fresh};
 use crate::victims;
@@ -88,6 +90,32 @@ impl Shrinker<'_> {
             candidate
         });
     }
+
+    /// Lets a crash of the start-up wait for the kind of its call, and not for the number of it.
+    pub(super) fn prefer_point_of_start_up(&mut self) {
+        let mut candidate = self.best.clone();
+        let crash = candidate.faults.iter_mut().find(|crash| crash.start == Start::StartUp);
+        let Some(point) = crash.and_then(|crash| crash.point.as_mut()) else { return };
+        if point.matching.is_some() || point.needs_connection() {
+            return;
+        }
+
+        // A run that fails in its start-up records no calls.
+        let mut spared = self.best.clone();
+        spared.faults.retain(|fault| fault.start != Start::StartUp);
+        let Some((_, result)) = self.run(&Arc::new(spared), self.seed) else { return };
+
+        let counts = |made: &&CallRecord| {
+            made.kind.call == point.call && point.node == Target::from(made.host).into()
+        };
+        let counted = result.calls.of_start_up.iter().filter(counts);
+        let calls = Vec::from_iter(counted.take(point.nth as usize).cloned());
+        let Some(call) = calls.get(point.nth as usize - 1) else { return };
+
+        let nth = calls.iter().filter(|made| made.kind == call.kind).count() as u32;
+        *point = Point { node: point.node.clone(), ..exact_point(&calls, point.side, nth) };
+        self.attempt(&candidate);
+    }
 }
 
 /// The positions of the calls of a host around a crash, each with the side that faces the crash.
@@ -114,6 +142,20 @@ fn landmarks(
     landmarks
 }
 
+/// A point at the kind of the last of these calls, and at no other of their kinds. The pattern of a
+/// directory would also match the files in it.
+fn exact_point(calls: &[CallRecord], side: Side, nth: u32) -> Point {
+    let mut kind = CallKind::clone(&calls.last().expect("there is a call").kind);
+
+    let longer = format!("{}.*", kind.pattern);
+    let extends =
+        |made: &CallRecord| made.kind.call == kind.call && made.kind.pattern.starts_with(&longer);
+    if calls.iter().any(extends) {
+        kind.pattern += "[^a-zA-Z]*$";
+    }
+    kind.point(side, nth)
+}
+
 /// The crash at the last of these calls. It waits from the previous call of that kind on.
 fn at_call(crash: &ScheduledFault, calls: &[CallRecord], side: Side) -> ScheduledFault {
     let (call, earlier) = calls.split_last().expect("there is a call");
@@ -131,7 +173,7 @@ fn at_call(crash: &ScheduledFault, calls: &[CallRecord], side: Side) -> Schedule
     let to_caller = |group| if group == host { Target::Caller.into() } else { group };
     ScheduledFault {
         start: Start::At(Duration::from_millis(at)),
-        point: Some(Point { node: peers.into(), ..call.kind.point(side, nth) }),
+        point: Some(Point { node: peers.into(), ..exact_point(calls, side, nth) }),
         start_by: None,
         fault: crash.fault.clone().map(to_caller),
         change: crash.change.clone(),

@@ -58,6 +58,7 @@ impl Shrinker<'_> {
                 Self::start_afresh,
                 Self::drop_faults,
                 Self::prefer_point,
+                Self::prefer_point_of_start_up,
                 Self::prefer_roles,
             ]);
         }
