@@ -30,6 +30,7 @@ const SHARED: &[(&str, &[&str])] = &[
     ("docs/store/protocol.md", &["grader", "model"]),
     ("docs/store/simulator.md", &["sim"]),
     ("docs/testbed/", &["sim"]),
+    ("docs/testbed/glossary.md", &["splitbrain-testbed"]),
     ("examples/", &["splitbrain"]),
     ("examples/counter.rs", &["kv"]),
     ("kv/fuzz/", &["kv-core", "sim"]),

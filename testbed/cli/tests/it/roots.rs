@@ -280,3 +280,12 @@ fn program_cannot_empty_its_log_in_real_time() {
     site.write("test.sh", "echo evidence; echo more > /dev/stderr; false");
     site.line("run --backend plain -- sh test.sh").assert(1, &["| evidence", "| more"]);
 }
+
+/// Regression: machines did not see a program in `/tmp` itself, so no built-in client could start.
+#[test]
+#[ignore = "long, needs servers"]
+fn splitbrain_runs_from_the_temporary_directory() {
+    let script = "own=$(mktemp -p /tmp) && cp bin/splitbrain $own && chmod +x $own
+        $own run no-faults -s redis-single -w set; code=$?; rm $own; exit $code";
+    Site::new().shell(script).assert(0, &[]);
+}

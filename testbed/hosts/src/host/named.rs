@@ -126,6 +126,7 @@ impl Named {
         entries.retain(|entry| !is_foreign(entry));
 
         let mut dirs = Vec::from_iter(env::split_paths(&search_path()));
+        dirs.extend(env::current_exe()); // The built-in clients need it, and it may be in /tmp.
         dirs.extend(self.words.keys().cloned());
         dirs.extend(INPUTS_IN_RUN.iter().flat_map(fs::canonicalize));
         entries.extend(dirs.iter().filter_map(|dir| entry_of(dir)));
