@@ -105,8 +105,10 @@ impl Solution {
             let ended = score(&self.with(&mistake), &format!("{stage} --part {part}"));
 
             let symptoms = shows.as_deref().map_or(SYMPTOMS.to_vec(), |symptom| vec![symptom]);
+            // A node that runs away gets the advice for that, in place of the hint of the part.
+            let advice = ["This part looks for ", "exceeds its budget", "a storm of messages"];
             let is_caught = ended.code == 1
-                && ended.text.contains("This part looks for ")
+                && advice.iter().any(|text| ended.text.contains(text))
                 && symptoms.iter().any(|symptom| ended.after("  0/").contains(symptom))
                 && !TYPOS.iter().any(|typo| ended.text.contains(typo));
             if !is_caught {
