@@ -20,9 +20,9 @@ pub(crate) fn compare(root: &Path, options: &[String]) -> anyhow::Result<()> {
     step("bench compare", bench)
 }
 
-/// Measures the store under overload, as `cargo xtask install` builds it.
+/// Measures the store under overload, as the archive has it.
 pub(crate) fn overload(root: &Path, options: &[String]) -> anyhow::Result<()> {
-    let [kv, bench] = build_programs(["kv", "bench"], &[&["--release"], PACKAGES].concat())?;
+    let [kv, bench] = build_programs(["kv", "bench"], &[dist::BUILD, PACKAGES].concat())?;
 
     // It limits the bandwidth of the loopback device, so it gets one of its own.
     let mut isolated = Command::new("unshare");
