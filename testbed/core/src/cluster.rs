@@ -28,7 +28,7 @@ pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Pick, Point, Target};
 use crate::workload::Client;
 
-/// Maximum time to wait for a process that was asked to stop, unless its container names another.
+/// Default time to wait for a process that was asked to stop, before it is killed.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for the end of such a process.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -100,8 +100,8 @@ pub trait Cluster: Send + Sync {
 
     /// Injects a fault. If one of the same type is active there, its values are replaced.
     ///
-    /// After a [`ResolvedFault::Stop`] it waits until the process has ended, at most
-    /// [`STOP_TIMEOUT`].
+    /// After a [`ResolvedFault::Stop`] it waits until the process has ended, or its grace period
+    /// is over.
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported>;
 
     /// Heals a fault.

@@ -100,6 +100,11 @@ pub enum Error {
         /// Further lines, with the logs and the addresses of hosts.
         diagnosis: String,
     },
+    #[error(
+        "{host} has not shut down {timeout} after SIGTERM, and had to be killed; raise \
+         start_timeout, or add \"kill\" to `tolerates`"
+    )]
+    StopTimeout { host: Endpoint, timeout: HumanDuration },
 }
 
 /// Adds its path to the error of a file, as an argument of `map_err`.

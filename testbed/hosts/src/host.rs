@@ -69,7 +69,7 @@ use self::disks::Disks;
 use self::launch::{Launch, NativeProcess, Process};
 use self::layout::{Exit, Layout};
 use self::listener::Listener;
-use self::process::{Signal, is_crash};
+use self::process::Signal;
 use self::relay::Relay;
 use crate::error::Error;
 
@@ -273,13 +273,9 @@ impl State {
             Some(format!("{name}{hint}{}", program.exit_summary()?))
         });
 
-        let crashed = programs.iter_mut().find_map(|program| {
-            if is_crash(program.ended()?) { program.exit_summary() } else { None }
-        });
-
         Self {
             ended,
-            crashed,
+            crashed: programs.iter_mut().find_map(Process::crash_summary),
             restarts,
             has_detached,
             lacks_program,

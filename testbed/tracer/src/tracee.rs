@@ -93,6 +93,8 @@ pub(crate) struct Tracee {
     pub(crate) traceback: Option<Traceback>,
     /// How its first process has ended.
     pub(crate) status: Option<ExitStatus>,
+    /// How its processes have ended since it was asked to stop, if it was.
+    pub(crate) ends_in_shutdown: Option<Vec<ExitStatus>>,
     /// The denied call that it has not overcome yet. Its processes share this, since a shell fails
     /// after its child.
     pub(crate) denial: Option<Denial>,
@@ -191,6 +193,7 @@ impl Tracee {
             breakpoint: command.breakpoint.clone(),
             traceback: None,
             status: None,
+            ends_in_shutdown: None,
             denial: None,
             denied: BTreeSet::new(),
             listened: BTreeSet::new(),
@@ -376,6 +379,9 @@ impl Tracee {
         if number == MAIN {
             self.status = Some(status);
         }
+        if let Some(ends) = &mut self.ends_in_shutdown {
+            ends.push(status);
+        }
 
         cluster.notices.insert(Notice::ProcessEnded { machine: self.machine });
         self.release_parent(number);
@@ -550,6 +556,7 @@ impl Tracee {
 
     /// Sends a signal that asks it to stop.
     pub(crate) fn terminate(&mut self, signal: i32) {
+        self.ends_in_shutdown.get_or_insert_default();
         for (&number, process) in &self.processes {
             if number == MAIN || !self.is_container {
                 sys::kill(process.pid, signal);

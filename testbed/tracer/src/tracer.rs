@@ -411,6 +411,11 @@ impl Tracer {
         self.jobs[&tracee].tracee.status
     }
 
+    /// How the processes of a program have ended since [`terminate`](Self::terminate).
+    pub fn ends_in_shutdown(&self, tracee: TraceeId) -> &[ExitStatus] {
+        self.jobs[&tracee].tracee.ends_in_shutdown.as_deref().unwrap_or_default()
+    }
+
     /// [`Error::Denied`], if a program has failed right after a system call was denied, and no
     /// program of its name has done without that call.
     pub fn fatal_denial(&self, tracee: TraceeId) -> Option<Error> {

@@ -75,20 +75,24 @@ fn result_of_init_is_cached_by_its_inputs() {
         .assert(0, &["each run repeats the first start"]);
 }
 
+const REDIS: &str = "redis-server --protected-mode no >/dev/null";
+
 /// Runs a server that `fault` takes down once. It first runs the commands of `prelude`.
 fn with_prelude(fault: &str, prelude: &str) -> Ended {
+    let script = format!("{prelude}; {REDIS} & wait");
+    taken_down(fault, "log_failures = ['^panic: ']", &script, "")
+}
+
+/// Runs a server that `fault` takes down once, with further fields of its system and further flags.
+fn taken_down(fault: &str, fields: &str, script: &str, flags: &str) -> Ended {
     let site = Site::new();
-    let system = format!(
-        "nodes = 1\nlog_failures = ['^panic: ']\n[[process]]\n\
-         run = '''{prelude}; redis-server --protected-mode no >/dev/null & wait'''"
-    );
-    site.write("system.toml", &system);
+    site.write("system.toml", &format!("nodes = 1\n{fields}\n[[process]]\nrun = '''{script}'''"));
     site.write(
         "down.toml",
         &format!("name = 'x'\n[[fault]]\nat = '1s'\n{fault} = 'all'\nfor = '1s'"),
     );
     site.write("test.sh", "for i in $(seq 20); do redis-cli -h n1 ping; sleep 0.3; done");
-    site.line("run down.toml -s system.toml --seed 1 -- sh test.sh")
+    site.line(&format!("run down.toml -s system.toml --seed 1 {flags} -- sh test.sh"))
 }
 
 /// Regression: every end of a server was excused by the fault `stop`.
@@ -97,6 +101,37 @@ fn with_prelude(fault: &str, prelude: &str) -> Ended {
 fn crash_in_a_shutdown_fails_the_run() {
     with_prelude("stop", "trap 'exit 1' TERM").assert(0, &[]);
     with_prelude("stop", "trap 'kill -SEGV $$' TERM").fails(&["node_stopped"], &["SIGSEGV"]);
+}
+
+/// Regression: without `exec`, the shell of the command died first, and nobody saw the crash.
+#[test]
+#[ignore = "long, needs applications"]
+fn crash_in_a_shutdown_is_seen_behind_a_shell() {
+    for flags in ["--backend virtual", "--backend local"] {
+        let ending_with = |last: &str| {
+            let script = format!(r#"sh -c "trap 'sleep 0.2; {last}' TERM; {REDIS} & wait""#);
+            taken_down("stop", "", &script, flags)
+        };
+        ending_with("exit 1").assert(0, &[]);
+        ending_with(r"kill -ABRT \$\$").fails(&["node_stopped"], &["shutting down"]);
+    }
+}
+
+/// Regression: the server was killed after 10 s, although it does not claim to survive that.
+#[test]
+#[ignore = "long, needs applications"]
+fn slow_shutdown_is_awaited_unless_a_kill_is_tolerated() {
+    let script = format!(
+        "set -e; mkdir {{dir}}/busy; trap 'sleep 20; rmdir {{dir}}/busy; exit' TERM; {REDIS} & wait"
+    );
+    let with = |fields: &str| taken_down("stop", fields, &script, "");
+
+    with("tolerates = ['stop']").assert(0, &[]);
+    with("tolerates = ['stop', 'kill']").assert(1, &["File exists"]);
+
+    let deaf = format!("trap '' TERM; {REDIS}; sleep 999");
+    taken_down("stop", "tolerates = ['stop']\nstart_timeout = '15s'", &deaf, "")
+        .assert(2, &["has not shut down 15s after SIGTERM"]);
 }
 
 /// Regression: an unfinished line of the last program, or a colour, hid the start of a line.

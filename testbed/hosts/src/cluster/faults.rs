@@ -8,7 +8,7 @@ use testbed::cluster::{
     Cluster as _, Endpoint, ResolvedFault, STOP_TIMEOUT, Unsupported, wait_for_stop,
 };
 use testbed::run::result::Failure;
-use testbed::spec::scenario::{DiskFault, LinkConditions};
+use testbed::spec::scenario::{DiskFault, FaultKind, LinkConditions};
 use testbed::spec::system::Restart;
 use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
@@ -45,9 +45,8 @@ impl ServerCluster {
             }
             ResolvedFault::Kill(host) if is_active => self.kill(host).await,
             ResolvedFault::Stop(host) if is_active => {
-                let stopped = self.stop(host).await;
-                self.note_crash_in_shutdown(host).await;
-                stopped
+                let asked = self.stop(host).await;
+                asked.and(self.check_shutdown(host).await)
             }
             ResolvedFault::PowerLoss(host) if is_active => {
                 change_hardware()?;
@@ -119,15 +118,27 @@ impl ServerCluster {
             move |hosts: &dyn Hosts| hosts.states().get(&host).is_some_and(|state| state.is_alive);
         // At the end of the fault, another process takes its place.
         let is_stopping = || self.state().faulty.contains(&host);
-        let stated = self.layout.section(host).and_then(|part| part.container().stop_grace_period);
-        let limit = stated.map_or(STOP_TIMEOUT, |period| period.0);
+        let limit = self.grace_period(host).unwrap_or_else(|| self.prober().start_timeout());
         wait_for_stop(limit, || async { self.call(is_alive).await && is_stopping() }).await;
         Ok(())
     }
 
+    /// The time after which the shutdown of a host may be cut short by a kill. `None` if the system
+    /// does not claim to survive that. A container must, since its engine does the same.
+    fn grace_period(&self, host: Endpoint) -> Option<Duration> {
+        let stated = self.layout.section(host).and_then(|part| part.container().stop_grace_period);
+        let tolerates_kill =
+            self.layout.scenario().variant().tolerates(FaultKind::Kill.name(), host.into());
+        let may_be_killed = tolerates_kill || self.layout.has_image(host);
+        stated.map(|period| period.0).or(may_be_killed.then_some(STOP_TIMEOUT))
+    }
+
     /// Fails the run if a host has crashed while it shut down. Its exit code does not matter, since
     /// many servers answer `SIGTERM` with one that is not 0.
-    async fn note_crash_in_shutdown(&self, host: Endpoint) {
+    ///
+    /// # Errors
+    /// If it still runs, and the kill that follows is more than it claims to survive.
+    async fn check_shutdown(&self, host: Endpoint) -> Result<(), Error> {
         let state = self.call(|hosts| hosts.states()).await.remove(&host).unwrap_or_default();
         let is_excused = self.layout.restart(host) != Restart::No
             || self.disks().is_some_and(|disks| disks.excuses_exit(host));
@@ -136,6 +147,14 @@ impl ServerCluster {
             let why = format!("{how}\nit was shutting down for the fault `stop`");
             self.state().shutdown_crashes.push(Failure::NodeStopped { node: host, why });
         }
+
+        // At the end of another fault, a new process may have taken its place.
+        let is_late = state.is_alive && self.state().faulty.contains(&host);
+        if is_late && self.grace_period(host).is_none() {
+            let timeout = HumanDuration(self.prober().start_timeout());
+            return Err(Error::StopTimeout { host, timeout });
+        }
+        Ok(())
     }
 
     /// Starts a host that is down.

@@ -196,7 +196,7 @@ impl Prober<'_> {
         Ok(())
     }
 
-    fn start_timeout(self) -> Duration {
+    pub(super) fn start_timeout(self) -> Duration {
         let system = self.layout.system();
         if self.hosts.is_virtual() && system.start_timeout.is_none() {
             return system.start_timeout().max(VIRTUAL_START_TIMEOUT);

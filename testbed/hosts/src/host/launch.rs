@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use super::excerpt::last_lines;
 use super::layout::Layout;
 use super::log_pipe::LogPipe;
 use super::pipes::NodePipes;
-use super::process::{ProcessGroup, ending, tail};
+use super::process::{ProcessGroup, ending, is_crash, tail};
 use super::{assertions, strays};
 use crate::error::{Error, cannot_start};
 
@@ -172,6 +173,11 @@ pub(crate) trait Process: Send {
     /// The exit status of its first process, if that has ended.
     fn ended(&mut self) -> Option<ExitStatus>;
 
+    /// How the tracer has seen its processes end since it was asked to stop.
+    fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
+        Vec::new()
+    }
+
     /// Whether any of its processes still runs.
     fn is_alive(&mut self) -> bool;
 
@@ -197,7 +203,24 @@ pub(crate) trait Process: Send {
 
     /// Describes how it has ended, with the last lines of its log. `None` while it runs.
     fn exit_summary(&mut self) -> Option<String> {
-        Some(ending(self.ended()?) + &last_lines(&self.log()) + &self.remarks())
+        let status = self.ended()?;
+        Some(self.summary(status))
+    }
+
+    /// The same, but only if it has crashed with a signal such as `SIGSEGV`.
+    fn crash_summary(&mut self) -> Option<String> {
+        let mut ends = vec![self.ended()?];
+
+        // A shell dies of the signal to stop, and so cannot pass on how its server ends.
+        if ends[0].signal().is_some() {
+            ends.extend(self.ends_in_shutdown());
+        }
+        ends.into_iter().find(|status| is_crash(*status)).map(|status| self.summary(status))
+    }
+
+    /// Describes an end of one of its processes, with the last lines of its log.
+    fn summary(&self, status: ExitStatus) -> String {
+        ending(status) + &last_lines(&self.log()) + &self.remarks()
     }
 }
 
@@ -250,7 +273,11 @@ impl NativeProcess {
                 command.args(&node.arguments).envs(node.environment.iter().cloned());
                 command
             }
-            Purpose::Server { .. } | Purpose::Setup { .. } => layout.server_shell(&script, host)?,
+            // With the trap, the shell outlasts its server's shutdown, and passes on its status.
+            Purpose::Server { .. } => {
+                layout.server_shell(&format!("trap exit TERM; {script}"), host)?
+            }
+            Purpose::Setup { .. } => layout.server_shell(&script, host)?,
             Purpose::Client { .. }
             | Purpose::ProbeClient
             | Purpose::Probe { .. }

@@ -111,6 +111,10 @@ impl Process for TracedProcess {
         self.driver.get().tracer.status(self.id)
     }
 
+    fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
+        self.driver.get().tracer.ends_in_shutdown(self.id).to_vec()
+    }
+
     fn is_alive(&mut self) -> bool {
         self.driver.get().tracer.is_alive(self.id)
     }
