@@ -3,6 +3,7 @@
 #[cfg(not(madsim))]
 pub(super) mod programs;
 
+use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -12,8 +13,12 @@ use testbed::error::Error;
 use testbed::run::backend::Backend;
 use testbed::run::until::Until;
 
+use super::report::check_replaceable;
 use super::selection::{SelectedSystem, Selection};
 use super::{Host, names};
+
+/// The first four bytes of a capture.
+const PCAP_MAGIC: u32 = 0xa1b2_c3d4;
 
 /// Flags that look inside a run of real programs.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
@@ -29,6 +34,41 @@ pub(super) struct Inspection {
     /// Write the log of all system calls to this file
     #[arg(long, value_name = "FILE")]
     pub(super) calls: Option<PathBuf>,
+}
+
+impl Inspection {
+    /// Creates the files that the flags name.
+    ///
+    /// # Errors
+    /// If one cannot be written, or exists and is not the output of an earlier replay.
+    pub(super) fn create_files(&self) -> Result<(), Error> {
+        if let Some(path) = &self.pcap {
+            check_replaceable(path, "--pcap", "a capture", is_capture)?;
+        }
+        if let Some(path) = &self.calls {
+            check_replaceable(path, "--calls", "a log of system calls", is_call_log)?;
+        }
+
+        for path in self.pcap.iter().chain(&self.calls) {
+            File::create(path).map_err(|error| {
+                Error::Usage(format!("cannot write {}: {error}; name another file", path.display()))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a file begins with the magic number of pcap, in either byte order.
+fn is_capture(start: &[u8]) -> bool {
+    start.starts_with(&PCAP_MAGIC.to_le_bytes()) || start.starts_with(&PCAP_MAGIC.to_be_bytes())
+}
+
+/// Whether a file begins with a time such as `0.000020`, and a call.
+fn is_call_log(start: &[u8]) -> bool {
+    let start = String::from_utf8_lossy(start);
+    let time = start.split_whitespace().next().unwrap_or_default();
+    let has_microseconds = time.split_once('.').is_some_and(|(_, digits)| digits.len() == 6);
+    has_microseconds && time.parse::<f64>().is_ok() && start.contains('(')
 }
 
 /// The backends that this program has.

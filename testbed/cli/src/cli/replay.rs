@@ -129,11 +129,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         fs::create_dir_all(&out)
             .map_err(|source| Error::Unwritable { path: out.clone(), source })?;
     }
-    for path in inspection.pcap.iter().chain(&inspection.calls) {
-        fs::File::create(path).map_err(|error| {
-            Error::Usage(format!("cannot write {}: {error}; name another file", path.display()))
-        })?;
-    }
+    inspection.create_files()?;
 
     if flags.bisection.bisect && !backend.capabilities().contains(&Capability::SystemCalls) {
         return Err(Error::Usage(format!(

@@ -95,6 +95,30 @@ pub(super) fn unless_failed<T: Default>(
     }
 }
 
+/// Checks that the output of a flag may replace the file at `path`, if there is one. `is_output`
+/// recognizes an earlier output by its first 128 bytes, and `what` names it with its article.
+///
+/// # Errors
+/// If the file has other content.
+pub(super) fn check_replaceable(
+    path: &Path,
+    flag: &str,
+    what: &str,
+    is_output: impl Fn(&[u8]) -> bool,
+) -> Result<(), Error> {
+    // A pipe or a device has nothing to lose.
+    let mut start = Vec::new();
+    if path.is_file() {
+        let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
+    }
+
+    if start.is_empty() || is_output(&start) {
+        return Ok(());
+    }
+    let path = path.display();
+    Err(Error::Usage(format!("{path} exists and is not {what}; give {flag} another file")))
+}
+
 /// Writes `report.json`. With `--out .`, a file of that name may be the user's own, and stays.
 fn save(report: &Report, out: &Path) -> Result<(), Error> {
     let path = out.join(FILE);
@@ -136,14 +160,8 @@ impl Junit {
         }
 
         // With `--junit *.edn`, a history takes the place of the report. It must not be replaced.
-        let mut start = Vec::new();
-        let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
-        if !start.is_empty() && !String::from_utf8_lossy(&start).contains("<testsuite") {
-            let path = path.display();
-            return Err(Error::Usage(format!(
-                "{path} exists and is not a JUnit report; give --junit another file"
-            )));
-        }
+        let is_junit = |start: &[u8]| String::from_utf8_lossy(start).contains("<testsuite");
+        check_replaceable(path, "--junit", "a JUnit report", is_junit)?;
 
         self.write(&Report::new(Outcome::Error, "The command did not finish; see its output"))
     }

@@ -24,6 +24,7 @@ use testbed::workload::Check;
 use super::backend::{Inspection, backends};
 use super::finding::Source;
 use super::progress::Progress;
+use super::report::check_replaceable;
 use super::selection::{MemoryLimit, OutputFlags, Selection};
 use super::soak::tested_commit;
 use super::{Host, print, runs_dir};
@@ -83,8 +84,13 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
         Some(name) => Some(check(name).map_err(|error| Error::Usage(error.to_string()))?),
         None => earlier.and_then(|saved| check(saved.manifest.finding.check()).ok()),
     };
-    if let Some(dir) = flags.out.as_ref().filter(|path| !is_scenario_file(path)) {
-        finding::check_replaceable(dir)?;
+    match &flags.out {
+        Some(file) if is_scenario_file(file) => {
+            let is_shrunk = |start: &[u8]| start.starts_with(b"# Shrunk from ");
+            check_replaceable(file, "--out", "a shrunk scenario", is_shrunk)?;
+        }
+        Some(dir) => finding::check_replaceable(dir)?,
+        None => {}
     }
 
     let mut variants = Vec::new();

@@ -71,6 +71,24 @@ fn stopped_replay_keeps_files_and_logs_and_gives_no_verdict() {
     assert!(site.path("run.pcap").metadata().unwrap().len() > 0);
 }
 
+/// Regression: each of these flags replaced any file.
+#[test]
+#[ignore = "needs virtual time"]
+fn outputs_replace_only_their_own_kind_of_file() {
+    let site = site(TICKS);
+    for (command, file) in
+        [("replay --calls", "a"), ("replay --pcap", "b"), ("shrink --runs 1 --out", "c.toml")]
+    {
+        let write = || site.line(&format!("{command} {file} short.toml -s mine.toml --seed 1"));
+        write();
+        assert_ne!(write().code, 2, "{command} refuses its own output");
+
+        site.write(file, "1.5 (mine)");
+        write().assert(2, &["exists and is not"]);
+        assert_eq!(fs::read_to_string(site.path(file)).unwrap(), "1.5 (mine)");
+    }
+}
+
 #[test]
 #[ignore = "needs virtual time"]
 fn system_that_differs_only_in_its_log_gets_no_replay_but_a_cause() {
