@@ -79,6 +79,8 @@ pub struct Run {
     damaged: BTreeSet<Endpoint>,
     /// The tests that the commands have reported.
     tests: Vec<TestCase>,
+    /// The number of tests that the last command to pass has skipped.
+    skipped_tests: usize,
     /// Faults that began late.
     notes: Vec<String>,
     /// What is known about data that the final reads lack.
@@ -100,6 +102,7 @@ impl Run {
             watchers: Arc::default(),
             counts: None,
             tests: Vec::new(),
+            skipped_tests: 0,
             damaged: BTreeSet::new(),
             notes: Vec::new(),
             shortfall: Mutex::default(),
@@ -177,6 +180,7 @@ impl Run {
                 let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
                 commands.drive(command, &self.plan, self.aside).await;
                 self.tests = commands.take_tests();
+                self.skipped_tests = commands.skipped_tests();
                 self.notes = commands.take_notes();
                 self.failures.extend(commands.finish().await);
             }
@@ -305,6 +309,7 @@ impl Run {
             shortfall: self.shortfall.into_inner(),
             waited: self.record.patience.longest_wait(),
             tests: self.tests,
+            skipped_tests: self.skipped_tests,
             history,
             events,
             messages: self.record.align(messages),

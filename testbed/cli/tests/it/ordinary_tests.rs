@@ -40,10 +40,12 @@ ask() { redis-cli -h web "$@" 2>&1; }
 tidy() { ask set key 1; sleep 1; test "$(ask get key)" = 1; }
 alive() { test "$(ask ping)" = PONG; }
 untidy() { test "$(ask setnx user ann)" = 1 && sleep 1 && test "$(ask del user)" = 1; }
+shy() { tidy || skip=' # SKIP'; }
+unused() { skip=' # SKIP'; }
 
 for name in "$@"; do
-    number=$((number + 1))
-    if $name; then echo "ok $number - $name"; else echo "not ok $number - $name"; code=1; fi
+    number=$((number + 1)) skip=
+    if $name; then echo "ok $number - $name$skip"; else echo "not ok $number - $name"; code=1; fi
 done
 exit $code
 "#;
@@ -87,4 +89,12 @@ fn what_an_interrupted_test_leaves_behind_is_no_failure() {
 #[ignore = "long, needs applications"]
 fn server_that_a_lost_client_has_broken_does_not_pass() {
     run("--set flaw=leaks", "tidy alive").assert(3, &["until the servers are restarted"]);
+}
+
+/// Regression: a test that skipped itself while the system stayed broken counted as a pass.
+#[test]
+#[ignore = "long, needs applications"]
+fn test_that_is_skipped_only_after_the_faults_is_no_pass() {
+    run("", "true unused shy").assert(0, &[]);
+    run("--set flaw=gives-up", "true unused shy").assert(3, &["keeps skipping 1 test "]);
 }

@@ -61,6 +61,8 @@ pub(super) struct Commands<'a> {
     faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
     failures: Mutex<Vec<Failure>>,
     tests: Mutex<Vec<TestCase>>,
+    /// The number of tests that the last command to pass has skipped.
+    skipped: Mutex<usize>,
     notes: Mutex<Vec<String>>,
     /// The session of each command whose outcome is `info`. It goes on as a new process of the
     /// history.
@@ -108,6 +110,7 @@ impl<'a> Commands<'a> {
             faults: join_all(results).boxed().shared(),
             failures: Mutex::default(),
             tests: Mutex::default(),
+            skipped: Mutex::default(),
             notes: Mutex::default(),
             kills: Mutex::default(),
         }
@@ -263,6 +266,7 @@ impl<'a> Commands<'a> {
             }
         };
         self.tests.lock().extend(tests);
+        *self.skipped.lock() = skipped_by(command);
 
         let why = match failed {
             Some(test) => format!(
@@ -282,6 +286,11 @@ impl<'a> Commands<'a> {
     /// The tests that the commands have reported.
     pub(super) fn take_tests(&self) -> Vec<TestCase> {
         std::mem::take(&mut self.tests.lock())
+    }
+
+    /// The number of tests that the last command to pass has skipped.
+    pub(super) fn skipped_tests(&self) -> usize {
+        *self.skipped.lock()
     }
 
     /// What the output should say about how they were judged.
@@ -366,6 +375,13 @@ impl<'a> Commands<'a> {
         failures.extend(of_faults);
         failures
     }
+}
+
+/// The number of tests that a command has skipped. Some runners count them, but do not name them.
+fn skipped_by(command: &dyn RunningCommand) -> usize {
+    let reported = command.junit().unwrap_or_default();
+    let in_report = reported.iter().filter(|test| test.status == TestStatus::Skipped).count();
+    in_report.max(Output::new(&command.output()).skipped())
 }
 
 /// Why a command could not test anything, if that is the reason for its failure. The text continues

@@ -79,6 +79,8 @@ pub struct RunResult {
     pub shortfall: Option<Shortfall>,
     /// The tests that the commands of the workload have reported.
     pub tests: Vec<TestCase>,
+    /// The number of tests that the last command to pass has skipped, named or not.
+    pub skipped_tests: usize,
     /// Whether the clients have sent anything to the servers. `None` if the backend cannot tell.
     pub has_contact: Option<bool>,
     /// The services whose leader was seen to change, once for each change.

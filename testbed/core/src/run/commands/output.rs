@@ -60,6 +60,10 @@ const END_OF_PYTEST: &str = r"^(=+ )?(\d+ \w+,? )+in [\d.]+s\b";
 const END_OF_RUBY: &str =
     r"^(?<all>\d+) (?:runs|examples?), .*failures.*?(?: (?<skipped>\d+) (?:skips|pending))?$";
 
+/// The last lines of unittest and pytest if they have skipped some tests.
+const SKIPS_OF_UNITTEST: &str = r"^OK \(skipped=(?<skipped>\d+)";
+const SKIPS_OF_PYTEST: &str = r"^(?:=+ )?(?:\d+ \w+, )*(?<skipped>\d+) skipped\b.* in [\d.]+s\b";
+
 /// How a test runner reports a failed test. All fields are regular expressions for a line.
 struct Format {
     /// Begins the report of a test, and captures its name.
@@ -223,6 +227,18 @@ impl Output {
             && !self.counts_a_pass()
     }
 
+    /// The number of tests that were skipped, by the list of a runner or else by its totals.
+    pub(super) fn skipped(&self) -> usize {
+        let listed = self.listed_tests().iter().filter(|test| test.status == Skipped).count();
+
+        let totals = [SKIPS_OF_UNITTEST, SKIPS_OF_PYTEST, END_OF_RUBY].map(regex);
+        let count_in = |line: &String| {
+            let found = totals.iter().find_map(|total| total.captures(line))?;
+            found.name("skipped")?.as_str().parse::<usize>().ok()
+        };
+        listed.max(self.0.iter().filter_map(count_in).fold(0, usize::saturating_add))
+    }
+
     /// Whether the totals of some runner have a test that has passed.
     pub(super) fn counts_a_pass(&self) -> bool {
         self.has_line(SOME_PASSED)
@@ -260,6 +276,21 @@ mod tests {
 
         let failed = Output::new(&(session("first") + &session("last"))).explain(&reported);
         assert_eq!(Vec::from_iter(failed.into_iter().map(|test| test.name)), ["last", "first"]);
+    }
+
+    #[test]
+    fn skipped_tests_are_counted_once() {
+        for (text, count) in [
+            ("ok 1 - a # SKIP slow\nok 2 - b", 1),
+            ("Ran 3 tests in 0.000s\n\nOK (skipped=2)", 2),
+            ("test_a (m.T.test_a) ... skipped 'no db'\nOK (skipped=1)", 1),
+            ("== 1 passed, 12 skipped, 1 warning in 0.01s ==", 12),
+            ("12 examples, 0 failures, 2 pending", 2),
+            ("12 examples, 0 failures", 0),
+            ("3 skipped entries of the log", 0),
+        ] {
+            assert_eq!(Output::new(text).skipped(), count, "{text}");
+        }
     }
 
     #[test]

@@ -18,11 +18,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use checker::EventKind;
+use checker::text::counted;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::output::Output;
-use super::{Attempt, Commands, End, LEAD_IN, file_name, mistake, shown};
+use super::{Attempt, Commands, End, LEAD_IN, file_name, mistake, shown, skipped_by};
 use crate::cluster::{Endpoint, ResolvedFault, ResolvedPoint, TestStatus};
 use crate::fault_event::FaultEvent;
 use crate::nemesis::FaultResult;
@@ -141,12 +142,17 @@ impl Commands<'_> {
             let Some(attempt) = self.attempt(0, words, pending()).await else { return };
             let failed = failed_tests(&attempt);
             if failed.is_empty() {
-                self.judge(attempt);
-                return;
-            }
-
-            // The control is costly, so one failure is not enough to ask it.
-            if pause > PAUSE_MIN || wait.is_over() {
+                // Many tests skip themselves while the system is unavailable.
+                match aside.map_or(0, |run| self.further_skips(&attempt, run)) {
+                    0 => {
+                        self.judge(attempt);
+                        return;
+                    }
+                    count if wait.is_over() => return self.miss_tests(attempt, count),
+                    _ => {}
+                }
+            } else if pause > PAUSE_MIN || wait.is_over() {
+                // The control is costly, so one failure is not enough to ask it.
                 match aside.and_then(|run| self.control(run)) {
                     Some(control) => {
                         let excused = control.excused(&failed, interrupted);
@@ -227,6 +233,19 @@ impl Commands<'_> {
         self.pass_over(attempt);
     }
 
+    /// Ends a run whose command passes, but only because it skips more tests than without faults.
+    fn miss_tests(&self, attempt: Attempt<'_>, count: usize) {
+        let what = format!(
+            "after the faults, {} keeps skipping {} that it runs without faults, so the system may \
+             not have recovered; let a test fail if the system is unavailable{}",
+            shown(attempt.words),
+            counted(count, "test"),
+            Output::new(&attempt.command.output()).end()
+        );
+        self.failures.lock().push(Failure::NothingTested { what });
+        self.pass_over(attempt);
+    }
+
     /// Ends a run in real time, which has no control.
     fn doubt(&self, attempt: Attempt<'_>) {
         let what = format!(
@@ -239,14 +258,35 @@ impl Commands<'_> {
         self.pass_over(attempt);
     }
 
-    /// Makes the runs without faults, which are the same for all seeds.
-    fn control(&self, run: RunAside) -> Option<Control> {
-        static KNOWN: Mutex<BTreeMap<String, Option<Control>>> = Mutex::new(BTreeMap::new());
-
+    /// The run without faults, which is the same for all seeds, and a key for its results.
+    fn plain_run(&self) -> Option<(Plan, String)> {
         let plain = Plan::new(self.scenario.without_faults()?, 0);
         let flags = serde_json::to_string(&Subject::of(&plain.scenario)).ok()?;
         let key = hash((plain.scenario.to_toml(), &plain.scenario.system().text, flags));
+        Some((plain, key))
+    }
 
+    /// How many more tests an attempt has skipped than the run without faults does.
+    fn further_skips(&self, attempt: &Attempt<'_>, run: RunAside) -> usize {
+        static KNOWN: Mutex<BTreeMap<String, Option<usize>>> = Mutex::new(BTreeMap::new());
+
+        let skipped = skipped_by(&*attempt.command);
+        let Some((plain, key)) = self.plain_run().filter(|_| skipped > 0) else { return 0 };
+
+        // A command that fails without faults has no count to compare with.
+        let compute = || {
+            let result = run(&plain);
+            failed_in(&result, &attempt.words[0]).is_empty().then_some(result.skipped_tests)
+        };
+        let usual = *KNOWN.lock().entry(key).or_insert_with(compute);
+        usual.map_or(0, |usual| skipped.saturating_sub(usual))
+    }
+
+    /// Makes the runs without faults.
+    fn control(&self, run: RunAside) -> Option<Control> {
+        static KNOWN: Mutex<BTreeMap<String, Option<Control>>> = Mutex::new(BTreeMap::new());
+
+        let (plain, key) = self.plain_run()?;
         let compute = || {
             let program = &self.scenario.command()?.words[0];
             let broken = failed_in(&run(&plain), program);
