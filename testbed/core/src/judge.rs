@@ -283,14 +283,18 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether a run is inconclusive for more than bad luck, so that a soak with it cannot pass:
-    /// the faults do not reach the system, or the system may be stuck.
+    /// the faults do not reach the system, or the system may be stuck or have damaged data.
     #[must_use]
     pub fn is_serious(self, symptom: &Symptom) -> bool {
         match symptom {
             Symptom::Unknown(check) => {
                 self.is_built_in || *check == Check::from(Promise::AnswersAgain)
             }
-            Symptom::Failed(Failure::NoEffect { .. } | Failure::OutOfReach { .. }) => true,
+            Symptom::Failed(
+                Failure::NoEffect { .. }
+                | Failure::OutOfReach { .. }
+                | Failure::UnclearReply { .. },
+            ) => true,
             _ => false,
         }
     }

@@ -214,15 +214,20 @@ fn print_systems() -> Result<(), Error> {
     Ok(())
 }
 
-/// The definitions in a page of the book: its list items of the form `- **NAME**: MEANING`.
+/// The definitions in a page of the book: its list items of the form `- **NAME**: MEANING`. An item
+/// may have several names, with commas between them.
 fn definitions(page: &str) -> Vec<(String, String)> {
     let items = page.split("\n- **").skip(1).filter_map(|item| item.split_once("**: "));
-    let definition = |(name, rest): (&str, &str)| {
+
+    let mut definitions = Vec::new();
+    for (names, rest) in items {
         let paragraph = rest.split("\n\n").next().unwrap_or_default();
-        let line = Vec::from_iter(paragraph.split_whitespace()).join(" ");
-        (name.replace('`', ""), without_links(&line))
-    };
-    items.map(definition).collect()
+        let meaning = without_links(&Vec::from_iter(paragraph.split_whitespace()).join(" "));
+        for name in names.split("**, **") {
+            definitions.push((name.replace('`', ""), meaning.clone()));
+        }
+    }
+    definitions
 }
 
 /// Replaces each link of Markdown with its text.
@@ -271,7 +276,7 @@ mod tests {
         let words = "crash points,kinds,shrunk,serving,idle,journaled,strict,timeouts,left out,\
                      ok operations,too little was tested,indeterminate,final-read,virtual,local,\
                      can_lose,tolerates,recovery_timeout,no lost write,G-single,a node stopped,\
-                     set: duplicated,lasting";
+                     set: duplicated,lasting,torn,nodes lost,out_of_reach,data out of reach";
         for word in words.split(',') {
             assert!(as_printed(word).is_some(), "{word} is not explained");
         }

@@ -68,6 +68,29 @@ fn writes_that_stop_working_fail_a_run_without_faults() {
     site.line("run brief.toml -s api.toml").fails(&["answers_again"], &["no add succeeded"]);
 }
 
+/// Regression: such a reply counted as a failed read, so a server that damaged its data passed.
+#[test]
+#[ignore = "long, needs virtual time"]
+fn success_without_a_result_after_a_fault_is_no_pass() {
+    let site = site();
+    site.write("api.py", include_str!("../files/garbling.py"));
+    site.write("brief.toml", &format!("{BRIEF}[[fault]]\nat = '1s'\nrestart = 'all'"));
+    let run = |command: &str, field: &str| {
+        let system = format!(
+            "nodes = 1\nprocess = [{{ run = 'cd {{dir}}/data && exec python3 $OLDPWD/api.py' }}]\n\
+             [client]\nbuiltin = 'http'\naddress = '{{ip}}:8000'\n\
+             [client.requests.g-counter]\nadd.post = '/{{delta}}'\n\
+             read = {{ get = '/', reply.value = '/sum'{field} }}"
+        );
+        site.write("api.toml", &system);
+        site.line(&format!("{command} brief.toml -s api.toml --seed 1 --runs 1"))
+    };
+
+    run("run", "").assert(3, &["lacks a valid result"]);
+    run("soak", "").assert(3, &["lacks a valid result"]);
+    run("run", ", expect = 'sum'").assert(0, &[]);
+}
+
 /// The server commits some charges, and then answers 503. By default that passes.
 #[test]
 #[ignore = "long, needs virtual time"]

@@ -181,9 +181,13 @@ impl HttpClient {
         });
         let is_about_page =
             was_taken && reading.iter().any(|read| read.completion.kind == EventKind::Fail);
-        if is_about_page
-            || (reading.is_err() && self.alarm.http.blames_server(message, reply.status))
-        {
+        if is_about_page {
+            return Ok(unknown());
+        }
+        if reading.is_err() && self.alarm.http.blames_server(message, reply.status) {
+            if reply.status.is_success() {
+                self.alarm.http.note_odd_success(&self.transcript);
+            }
             return Ok(unknown());
         }
 

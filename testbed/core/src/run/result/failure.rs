@@ -100,6 +100,12 @@ pub enum Failure {
         /// The files, and the remedy.
         what: String,
     },
+    /// After a fault, a successful HTTP reply has not fitted the mapping. It may be an error
+    /// message, or damaged data.
+    UnclearReply {
+        /// The request, its reply, and the remedy.
+        what: String,
+    },
     /// Every fault that the seed has drawn was skipped.
     NoDrawnFault {
         /// Their number.
@@ -267,6 +273,7 @@ impl Failure {
             | Self::NeedsRealTime { .. }
             | Self::FaultFailed { .. }
             | Self::MayBeStuck { .. }
+            | Self::UnclearReply { .. }
             | Self::CommandMissedFaults { .. }
             | Self::NothingTested { .. }
             | Self::StepMissed { .. } => true,
@@ -376,6 +383,7 @@ impl Failure {
             Self::BadHistory { .. } => "bad history",
             Self::Unfinished { .. } => "not finished",
             Self::MayBeStuck { .. } => "may be stuck",
+            Self::UnclearReply { .. } => "unclear reply",
             Self::Invariant { .. } => "an invariant is broken",
             Self::Panicked { message } => {
                 let place = message.rsplit_once(" (").map(|(_, place)| place);
@@ -442,6 +450,7 @@ impl Failure {
             | Self::CommandMissedFaults { why: what }
             | Self::NeedsRealTime { what }
             | Self::MayBeStuck { what }
+            | Self::UnclearReply { what }
             | Self::Unfinished { what } => what.clone(),
             Self::NodeStopped { node, why } => format!("{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
@@ -489,7 +498,7 @@ mod tests {
 
         for kind in Failure::VARIANTS {
             let is_of_command = ["command_failed", "command_hangs"].contains(kind);
-            assert!(is_of_command || glossary.contains(&format!("- **{kind}**: ")), "{kind}");
+            assert!(is_of_command || glossary.contains(&format!("- **{kind}**")), "{kind}");
         }
     }
 }

@@ -4,13 +4,15 @@
 //! No single reply shows the difference, but a run in which no reply was different does.
 //!
 //! After a fault, a server that has lost its data may answer anything. Such replies go to the
-//! checks, and a second run without faults shows whether the mapping is right.
+//! checks, and a second run without faults shows whether the mapping is right. No check can judge a
+//! successful reply that lacks its result, so a run with one does not pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use rand::Rng as _;
+use testbed::run::result::Failure;
 use testbed::seed::stream;
 use testbed::workload::protocol::{Key, Message};
 use testbed::workload::{Function, Invocation};
@@ -41,6 +43,8 @@ struct State {
     has_met_fault: bool,
     /// Whether a reply since then has not fitted the mapping.
     has_odd_reply: bool,
+    /// The first such reply that has claimed a success, with its request.
+    odd_success: Option<String>,
     /// By the name of the operation.
     replies: BTreeMap<String, Replies>,
 }
@@ -107,6 +111,20 @@ impl Ledger {
             || (message.function == Function::READ && message.key == Key::None);
         let has_worked = state.working.contains(message.function.request_type());
         state.has_met_fault || (status == StatusCode::NOT_FOUND && always_finds && has_worked)
+    }
+
+    pub(super) fn note_odd_success(&self, transcript: &str) {
+        self.state.lock().odd_success.get_or_insert_with(|| transcript.to_owned());
+    }
+
+    /// Why the run cannot pass, if a reply may have had damaged data.
+    pub(crate) fn unclear_reply(&self) -> Option<Failure> {
+        let transcript = self.state.lock().odd_success.clone()?;
+        let what = format!(
+            "after a fault, {transcript}, which lacks a valid result; either the data is damaged, \
+             or the server reports an error as a success; tell such errors apart with `expect`"
+        );
+        Some(Failure::UnclearReply { what })
     }
 
     pub(super) fn note_success(&self, invocation: &Invocation) {
