@@ -243,7 +243,9 @@ fn check_random(
     if let Some(kind) =
         repertoire.limits.kinds.iter().flatten().find(|kind| !possible.contains(kind))
     {
-        let reason = format!("the fault {kind} is not possible in this cluster; remove it");
+        let is_alone = scenario.topology().hosts().count() == 1;
+        let cluster = if is_alone { "a cluster of one node" } else { "this cluster" };
+        let reason = format!("the fault {kind} is not possible in {cluster}; remove it");
         return Err(refused_cluster(backend, scenario, reason));
     }
     Ok(())

@@ -60,7 +60,8 @@ pub(super) enum Command {
     Doctor(doctor::Flags),
     /// Write an example into the current directory
     ///
-    /// `splitbrain soak` then tests it. No file is overwritten.
+    /// It prints the command that tests it, which is mostly `splitbrain soak`. No file is
+    /// overwritten.
     ///
     /// Example: splitbrain init --example shop
     Init(init::Flags),

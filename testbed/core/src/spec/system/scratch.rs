@@ -50,6 +50,7 @@ impl FromStr for Scratch {
         let why = match Pattern::new(text.trim_end_matches('/')) {
             Err(error) => error.msg,
             Ok(pattern) if pattern.as_str().is_empty() => "it names no file",
+            Ok(_) if text.starts_with("~/") => "it matches the end of a path, so leave out ~/",
             Ok(_) if rest.contains('{') => {
                 "it may begin with {dir} or {shared}, and needs * for any other placeholder"
             }
@@ -91,7 +92,7 @@ mod tests {
             assert!(scratch.covers(Path::new(covered)), "{pattern}");
             assert!(!scratch.covers(Path::new(spared)), "{pattern}");
         }
-        for invalid in ["", "[", "{shared}/{name}.log"] {
+        for invalid in ["", "[", "~/.cache", "{shared}/{name}.log"] {
             assert!(invalid.parse::<Scratch>().is_err(), "{invalid}");
         }
     }
