@@ -115,6 +115,20 @@ fn make_private(path: &Path) -> io::Result<bool> {
 type Inode = (u64, u64);
 
 fn inode_at(path: &Path) -> io::Result<Inode> {
+    // This follows every sync, so it must not ask for the file's times. Since Linux 6.13, that
+    // makes the next write update them, which costs a small append a third more time.
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+
+        match statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::INO) {
+            Ok(file) => return Ok((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino)),
+            // Old kernels lack the call, and some containers forbid it.
+            Err(rustix::io::Errno::NOSYS) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+
     fs::symlink_metadata(path).map(|file| (file.dev(), file.ino()))
 }
 
