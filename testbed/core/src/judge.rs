@@ -293,6 +293,7 @@ impl<'a> Judge<'a> {
             Symptom::Failed(
                 Failure::NoEffect { .. }
                 | Failure::OutOfReach { .. }
+                | Failure::Overloaded { .. }
                 | Failure::UnclearReply { .. },
             ) => true,
             _ => false,

@@ -14,12 +14,14 @@
 //! | `namespaces.rs`, `router.rs` | a network for these, without root |
 //! | `isolation.rs` | the root, the user, the name and the IPC of each of them |
 //! | `docker.rs` | hosts as containers |
+//! | `overload.rs` | whether the machine keeps up with the run |
 
 mod docker;
 #[cfg(target_os = "linux")]
 mod isolation;
 #[cfg(target_os = "linux")]
 pub mod namespaces;
+mod overload;
 pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 pub mod router;
@@ -175,11 +177,13 @@ impl RealBackend {
             Err(error) => return RunResult::failed(error.into()),
         };
 
+        let mut overload = None;
         let mut result = Progress::show(plan, |progress| {
             let workload = async {
                 let length = HumanDuration(plan.scenario.workload.duration);
                 progress
                     .update(format!("the cluster has started, and the workload takes {length}"));
+                overload = Some(overload::wait().await);
                 std::future::pending().await
             };
             runtime.block_on(async {
@@ -193,6 +197,7 @@ impl RealBackend {
 
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.
         cluster.complete(&mut result);
+        result.overload = overload;
         result
     }
 

@@ -92,6 +92,27 @@ fn correct_nodes_pass_in_real_time() {
     });
 }
 
+/// Regression: our store violated `availability` in real time, beside two compilers.
+#[test]
+#[ignore = "nightly, needs Python"]
+fn overloaded_machine_excuses_a_missed_limit_but_no_wrong_answer() {
+    let site = site();
+    let starved = |bug| {
+        let flags = "--real-time --time-limit 12 --rate 300 --nemesis kill --nemesis-interval 2 \
+                     --availability total";
+        // The run shares one processor with a loop that has a much higher priority.
+        site.shell(&format!(
+            "taskset -cp $(taskset -cp $$ | grep -o '[0-9]*$') $$
+             timeout 20 sh -c 'while :; do :; done' &
+             nice -n 12 bin/splitbrain {}",
+            test("echo", bug, flags)
+        ))
+    };
+
+    starved("").assert(3, &["the machine was overloaded", "That may be why"]);
+    starved("cuts").assert(1, &["echo is violated"]);
+}
+
 #[test]
 #[ignore = "long, needs virtual time"]
 fn wrong_nodes_fail_with_an_explanation_and_a_page() {

@@ -89,6 +89,8 @@ pub struct RunResult {
     pub needs_control: bool,
     /// What the backend has done to a program that no real machine would do, with the remedy.
     pub interference: Option<String>,
+    /// In real time: a sentence that says that the machine has not kept up with the run.
+    pub overload: Option<String>,
     /// The system calls that virtual time has denied to any program.
     pub denied: BTreeSet<String>,
     /// The other ways in which virtual time has departed from Linux, as sentences.

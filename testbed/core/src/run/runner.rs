@@ -102,6 +102,7 @@ fn checked(
     lateness::note_wait(scenario, &result, is_stuck(&report), &mut report);
     report.notes.extend(wording::note_on_pace(scenario));
     doubt_backend(&result, &mut report);
+    lateness::excuse_overload(scenario, &result, &mut report);
     report.notes.extend(hint_of_loss(scenario, &report, &result));
     if is_stuck(&report) {
         report.notes.extend(result.restarted.take());

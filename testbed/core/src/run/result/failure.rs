@@ -158,6 +158,11 @@ pub enum Failure {
         /// The node, the time, and what it did.
         what: String,
     },
+    /// The system was too slow, but so was the machine that ran it in real time.
+    Overloaded {
+        /// The load, what the system has missed, and the remedy.
+        what: String,
+    },
     /// A fault could not be injected or healed.
     FaultFailed {
         /// The fault, and the error.
@@ -271,6 +276,7 @@ impl Failure {
             | Self::Broken { .. }
             | Self::BadWorkload { .. }
             | Self::NeedsRealTime { .. }
+            | Self::Overloaded { .. }
             | Self::FaultFailed { .. }
             | Self::MayBeStuck { .. }
             | Self::UnclearReply { .. }
@@ -299,6 +305,17 @@ impl Failure {
     #[must_use]
     pub fn is_of_command(&self) -> bool {
         matches!(self, Self::CommandFailed { .. } | Self::CommandHangs { .. })
+    }
+
+    /// Whether a correct system can cause it by being slow. A command may have its own timeouts.
+    pub(crate) fn depends_on_speed(&self) -> bool {
+        use Failure::{BrokenPromise, Misbehaved, Operator};
+        self.is_of_command()
+            || self.is_of_stuck_cluster()
+            || matches!(
+                self,
+                BrokenPromise { .. } | Operator { .. } | Misbehaved { cause: Cause::Hangs, .. }
+            )
     }
 
     /// Whether it is about a cluster that has stayed stuck, and is reported as the verdict on
@@ -369,6 +386,7 @@ impl Failure {
             Self::CommandMissedFaults { .. } => "the command met no fault",
             Self::NothingTested { .. } => "the tests decided nothing",
             Self::NeedsRealTime { .. } => "needs real time",
+            Self::Overloaded { .. } => "the machine was overloaded",
             Self::FaultFailed { .. } => "a fault failed",
             Self::StepMissed { .. } => "a step was missed",
             Self::NotRecovered { .. } => "not recovered",
@@ -449,6 +467,7 @@ impl Failure {
             | Self::NothingTested { what }
             | Self::CommandMissedFaults { why: what }
             | Self::NeedsRealTime { what }
+            | Self::Overloaded { what }
             | Self::MayBeStuck { what }
             | Self::UnclearReply { what }
             | Self::Unfinished { what } => what.clone(),
