@@ -66,7 +66,8 @@ fn our_store_counts_and_scans_through_failovers_and_moves() {
     let _alone = alone();
     let site = Site::new();
     site.install("kv");
-    let flags = ["--system", "kv", LOCAL, "--jobs", "2", "--rate-factor", "1"];
+    // One cluster at a time: two take nearly all of two slow cores.
+    let flags = ["--system", "kv", LOCAL, "--jobs", "1", "--rate-factor", "1"];
     site.run(&[&["run", "counter", "scans"], &flags[..]].concat()).assert(0, &[]);
 }
 
