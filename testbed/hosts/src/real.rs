@@ -177,14 +177,13 @@ impl RealBackend {
             Err(error) => return RunResult::failed(error.into()),
         };
 
-        let mut overload = None;
+        let mut monitor = overload::Monitor::default();
         let mut result = Progress::show(plan, |progress| {
             let workload = async {
                 let length = HumanDuration(plan.scenario.workload.duration);
                 progress
                     .update(format!("the cluster has started, and the workload takes {length}"));
-                overload = Some(overload::wait().await);
-                std::future::pending().await
+                monitor.watch().await;
             };
             runtime.block_on(async {
                 tokio::select! {
@@ -194,10 +193,10 @@ impl RealBackend {
                 }
             })
         });
+        result.overload = monitor.finish();
 
         drop(runtime); // This drops the last tasks, so that the cluster can be removed.
         cluster.complete(&mut result);
-        result.overload = overload;
         result
     }
 

@@ -44,16 +44,6 @@ const OF_LOSSES: [&str; 7] = [
 const OF_INVENTIONS: [&str; 4] =
     ["no_invented_balance", "no_invented_value", "no_invented_element", "possible_counts"];
 
-/// The checks that something happens in time, besides the limits and those of streams.
-const OF_SPEED: [&str; 6] = [
-    "availability",
-    "majority_serves",
-    "answers_again",
-    "convergence",
-    "all_nodes_converge",
-    "leases_expire",
-];
-
 /// The rule for the name of a user's check, for errors.
 pub(super) const FREE_NAME: &str =
     "a word of letters, digits and _ that is not the name of a built-in check";
@@ -104,6 +94,9 @@ impl Check {
     /// A connected majority takes writes during a fault.
     pub const MAJORITY_SERVES: Self = Self::of(&entries::MAJORITY_SERVES);
 
+    /// No lock stays taken for ever.
+    const LEASES_EXPIRE: Self = Self(Name::new("leases_expire"));
+
     /// The check that an entry explains.
     #[must_use]
     pub const fn of(entry: &Entry) -> Self {
@@ -147,12 +140,20 @@ impl Check {
 
     /// Whether a longer wait for the final reads could mend its violation.
     pub(crate) fn may_be_late(self) -> bool {
-        self.is_of_losses() || self.name() == "leases_expire"
+        self.is_of_losses() || self == Self::LEASES_EXPIRE
     }
 
     /// Whether a correct system can violate it by being slow.
     pub(crate) fn depends_on_speed(self) -> bool {
-        self.is_limit() || self.is_of_stalled_streams() || OF_SPEED.contains(&self.name())
+        let with_deadlines = [
+            Guarantee::Availability.into(),
+            Guarantee::Convergence.into(),
+            Promise::AnswersAgain.into(),
+            Promise::AllNodesConverge.into(),
+            Self::MAJORITY_SERVES,
+            Self::LEASES_EXPIRE,
+        ];
+        self.is_limit() || self.is_of_stalled_streams() || with_deadlines.contains(&self)
     }
 
     /// Whether a stream that stands still violates it.

@@ -307,7 +307,8 @@ impl Failure {
         matches!(self, Self::CommandFailed { .. } | Self::CommandHangs { .. })
     }
 
-    /// Whether a correct system can cause it by being slow. A command may have its own timeouts.
+    /// Whether a correct system can cause it by being slow in real time. There, a command of the
+    /// workload or of an operator fails only by its exit code, and it may have its own timeouts.
     pub(crate) fn depends_on_speed(&self) -> bool {
         use Failure::{BrokenPromise, Misbehaved, Operator};
         self.is_of_command()
