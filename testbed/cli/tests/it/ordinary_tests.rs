@@ -95,6 +95,9 @@ fn server_that_a_lost_client_has_broken_does_not_pass() {
 #[test]
 #[ignore = "long, needs applications"]
 fn test_that_is_skipped_only_after_the_faults_is_no_pass() {
-    run("", "true unused shy").assert(0, &[]);
-    run("--set flaw=gives-up", "true unused shy").assert(3, &["keeps skipping 1 test "]);
+    for backend in ["--backend virtual", "--backend local"] {
+        run(backend, "true unused shy").assert(0, &[]);
+        run(&format!("{backend} --set flaw=gives-up"), "true unused shy")
+            .assert(3, &["skips 1 test "]);
+    }
 }

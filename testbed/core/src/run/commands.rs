@@ -28,6 +28,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use self::output::{FailedTest, Output};
+pub(super) use self::recovery::doubt_skips;
 use super::result::{Failure, Symptom};
 use super::{RunAside, effect};
 use crate::cluster::record::{ClientId, RunRecorder};

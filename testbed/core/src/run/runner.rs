@@ -14,7 +14,7 @@ use checker::{History, Verdict, outcome};
 use super::backend::Backend;
 use super::result::{Cause, Failure, RunResult, SeedReport, Symptom};
 use super::statistics::Statistics;
-use super::{cause, deadline, elections, lateness, majority, progress, traffic};
+use super::{cause, commands, deadline, elections, lateness, majority, progress, traffic};
 use crate::error::Error;
 use crate::fault_event::{FaultEvent, Phase};
 use crate::plan::Plan;
@@ -93,6 +93,11 @@ fn checked(
     if result.needs_control {
         report.failures.splice(..0, control(backend, scenario, seed));
     }
+    if backend.is_real_time() && report.failures.is_empty() {
+        let run = |plan: &Plan| run_aside(backend, plan);
+        report.failures.extend(commands::doubt_skips(scenario, &result, run));
+    }
+
     if let Err(failure) = check(scenario, &result, &mut report) {
         report.failures.push(failure);
     }
@@ -135,11 +140,15 @@ fn doubt_backend(result: &RunResult, report: &mut SeedReport) {
 /// and not the system.
 fn control(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Option<Failure> {
     let plan = Plan::new(Scenario { faults: Vec::new(), ..scenario.clone() }, seed);
-    let result = on_new_thread(|| backend.run_aside(&plan));
-    result.discard_data();
-
-    let mut failures = result.failures.into_iter();
+    let mut failures = run_aside(backend, &plan).failures.into_iter();
     failures.find(|failure| matches!(failure, Failure::BadWorkload { .. } | Failure::Interrupted))
+}
+
+/// Makes a run that the user has not asked for, and keeps none of its files.
+fn run_aside(backend: &dyn Backend, plan: &Plan) -> RunResult {
+    let result = on_new_thread(|| backend.run_aside(plan));
+    result.discard_data();
+    result
 }
 
 /// Whether some part of the cluster does not serve at the end of a run.

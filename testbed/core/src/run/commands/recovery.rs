@@ -33,8 +33,8 @@ use crate::run::RunAside;
 use crate::run::repeat::hash;
 use crate::run::result::{Failure, RunResult};
 use crate::run::subject::Subject;
-use crate::spec::scenario::{self, Call, Point, Side, Start, Target};
-use crate::workload::Completion;
+use crate::spec::scenario::{self, Call, Point, Scenario, Side, Start, Target};
+use crate::workload::{Completion, Judged};
 
 /// Poll interval for the end of a fault.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -143,7 +143,8 @@ impl Commands<'_> {
             let failed = failed_tests(&attempt);
             if failed.is_empty() {
                 // Many tests skip themselves while the system is unavailable.
-                match aside.map_or(0, |run| self.further_skips(&attempt, run)) {
+                let skipped = skipped_by(&*attempt.command);
+                match aside.map_or(0, |run| further_skips(self.scenario, skipped, run)) {
                     0 => {
                         self.judge(attempt);
                         return;
@@ -235,13 +236,8 @@ impl Commands<'_> {
 
     /// Ends a run whose command passes, but only because it skips more tests than without faults.
     fn miss_tests(&self, attempt: Attempt<'_>, count: usize) {
-        let what = format!(
-            "after the faults, {} keeps skipping {} that it runs without faults, so the system may \
-             not have recovered; let a test fail if the system is unavailable{}",
-            shown(attempt.words),
-            counted(count, "test"),
-            Output::new(&attempt.command.output()).end()
-        );
+        let output = Output::new(&attempt.command.output());
+        let what = describe_skips(attempt.words, count) + &output.end();
         self.failures.lock().push(Failure::NothingTested { what });
         self.pass_over(attempt);
     }
@@ -258,35 +254,11 @@ impl Commands<'_> {
         self.pass_over(attempt);
     }
 
-    /// The run without faults, which is the same for all seeds, and a key for its results.
-    fn plain_run(&self) -> Option<(Plan, String)> {
-        let plain = Plan::new(self.scenario.without_faults()?, 0);
-        let flags = serde_json::to_string(&Subject::of(&plain.scenario)).ok()?;
-        let key = hash((plain.scenario.to_toml(), &plain.scenario.system().text, flags));
-        Some((plain, key))
-    }
-
-    /// How many more tests an attempt has skipped than the run without faults does.
-    fn further_skips(&self, attempt: &Attempt<'_>, run: RunAside) -> usize {
-        static KNOWN: Mutex<BTreeMap<String, Option<usize>>> = Mutex::new(BTreeMap::new());
-
-        let skipped = skipped_by(&*attempt.command);
-        let Some((plain, key)) = self.plain_run().filter(|_| skipped > 0) else { return 0 };
-
-        // A command that fails without faults has no count to compare with.
-        let compute = || {
-            let result = run(&plain);
-            failed_in(&result, &attempt.words[0]).is_empty().then_some(result.skipped_tests)
-        };
-        let usual = *KNOWN.lock().entry(key).or_insert_with(compute);
-        usual.map_or(0, |usual| skipped.saturating_sub(usual))
-    }
-
     /// Makes the runs without faults.
     fn control(&self, run: RunAside) -> Option<Control> {
         static KNOWN: Mutex<BTreeMap<String, Option<Control>>> = Mutex::new(BTreeMap::new());
 
-        let (plain, key) = self.plain_run()?;
+        let (plain, key) = plain_run(self.scenario)?;
         let compute = || {
             let program = &self.scenario.command()?.words[0];
             let broken = failed_in(&run(&plain), program);
@@ -373,6 +345,59 @@ impl Control {
         };
         failed.iter().filter(is_excused).cloned().collect()
     }
+}
+
+/// Doubts the pass of a run in real time whose command has skipped more tests after the recovery
+/// than it does without faults. Such a run cannot wait for a control, which therefore follows it.
+pub(in crate::run) fn doubt_skips(
+    scenario: &Scenario,
+    result: &RunResult,
+    run: impl FnOnce(&Plan) -> RunResult,
+) -> Option<Failure> {
+    if scenario.judged() != Some(Judged::AfterRecovery) || scenario.faults.is_empty() {
+        return None;
+    }
+
+    let count = further_skips(scenario, result.skipped_tests, run);
+    let words = &scenario.command()?.words;
+    (count > 0).then(|| Failure::NothingTested { what: describe_skips(words, count) })
+}
+
+/// By how many `skipped` exceeds the number of tests that the command skips without faults.
+fn further_skips(
+    scenario: &Scenario,
+    skipped: usize,
+    run: impl FnOnce(&Plan) -> RunResult,
+) -> usize {
+    static KNOWN: Mutex<BTreeMap<String, Option<usize>>> = Mutex::new(BTreeMap::new());
+
+    let Some((plain, key)) = plain_run(scenario).filter(|_| skipped > 0) else { return 0 };
+
+    // A command that fails without faults has no count to compare with.
+    let compute = || {
+        let result = run(&plain);
+        let has_failed = result.failures.iter().any(Failure::is_of_command);
+        (!has_failed).then_some(result.skipped_tests)
+    };
+    let usual = *KNOWN.lock().entry(key).or_insert_with(compute);
+    usual.map_or(0, |usual| skipped.saturating_sub(usual))
+}
+
+fn describe_skips(words: &[String], count: usize) -> String {
+    format!(
+        "after the faults, {} skips {} that it runs without faults, so the system may not have \
+         recovered; let a test fail if the system is unavailable",
+        shown(words),
+        counted(count, "test")
+    )
+}
+
+/// The run without faults, which is the same for all seeds, and a key for its results.
+fn plain_run(scenario: &Scenario) -> Option<(Plan, String)> {
+    let plain = Plan::new(scenario.without_faults()?, 0);
+    let flags = serde_json::to_string(&Subject::of(&plain.scenario)).ok()?;
+    let key = hash((plain.scenario.to_toml(), &plain.scenario.system().text, flags));
+    Some((plain, key))
 }
 
 /// The tests that have failed in an attempt. If the command names none, it stands for them.
