@@ -7,6 +7,7 @@
 //! | `confined.rs` | changes of files that cannot leave that directory |
 //! | `launch.rs` | a command that runs on a host, in real or virtual time |
 //! | `process.rs`, `strays.rs`, `log_pipe.rs` | a process, its descendants and its log |
+//! | `descendant.rs` | how one of these ends in real time, if its parent does not tell |
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `files.rs`, `outputs.rs` | the root of a machine; the files that are copied out of it |
 //! | `volumes.rs` | where the mounts of images are |
@@ -25,6 +26,8 @@ pub(crate) mod clock;
 pub(crate) mod confined;
 pub(crate) mod data;
 pub(crate) mod denied;
+#[cfg(target_os = "linux")]
+mod descendant;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
 pub(crate) mod disks;
 pub(crate) mod environment;

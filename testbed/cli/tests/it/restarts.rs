@@ -117,6 +117,61 @@ fn crash_in_a_shutdown_is_seen_behind_a_shell() {
     }
 }
 
+/// Regression: in real time, a script between that shell and the server still hid the crash.
+#[test]
+#[ignore = "long, needs applications"]
+fn crash_in_a_shutdown_is_seen_behind_a_script() {
+    // Before Linux 6.15, only the tracer and the parent of a process learn how it has ended.
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = Vec::from_iter(release.split(['.', '-']).map_while(|part| part.parse().ok()));
+    let backends =
+        if version >= vec![6_u32, 15] { &["virtual", "local"][..] } else { &["virtual"] };
+
+    for backend in backends {
+        let ending_with = |last: &str| {
+            let server = format!("trap 'sleep 0.2; {last}' TERM; {REDIS} & wait");
+            let script = format!(r#"sh -c 'sh -c "$0"; sleep 1' "{server}""#);
+            taken_down("stop", "", &script, &format!("--backend {backend}"))
+        };
+        ending_with("exit 1").assert(0, &[]);
+        ending_with(r"kill -ABRT \$\$").fails(&["node_stopped"], &["shutting down"]);
+    }
+}
+
+/// Regression: the backend `docker` did not look at the exit code of a container.
+#[test]
+#[ignore = "nightly, needs Docker"]
+fn crash_in_a_shutdown_is_seen_in_a_container() {
+    let site = Site::new();
+    let import = "programs=\"/bin/sh $(command -v redis-server)\"
+        tar -ch $programs $(ldd $programs | grep -o '/lib[^ ]*' | sort -u) |
+        docker import - localhost/splitbrain-shutdown";
+    site.privileged_shell(import).assert(0, &[]);
+
+    site.write(
+        "system.toml",
+        "nodes = 1\nprocess = [{ run = 'exec redis-server' }]\nclient.builtin = 'redis'\n\
+         docker = { compose = 'compose.yml', node.service = 'node' }",
+    );
+    site.write(
+        "down.toml",
+        "name = 'x'\nworkload = { duration = '5s', min_ok = 10 }\n\
+         [[fault]]\nat = '1s'\nstop = 'all'\nfor = '1s'",
+    );
+    let ending_with = |code: u8| {
+        let server = "redis-server --protected-mode no --appendonly yes --appendfsync always";
+        let service = serde_json::json!({
+            "image": "localhost/splitbrain-shutdown",
+            "command": ["/bin/sh", "-c", format!("trap 'exit {code}' TERM; {server} & wait")],
+        });
+        site.write("compose.yml", &format!("services:\n  node: {service}"));
+        site.privileged_shell("bin/splitbrain run down.toml -s system.toml --backend docker")
+    };
+
+    ending_with(1).assert(0, &[]);
+    ending_with(134).assert(1, &["exit code 134", "shutting down"]);
+}
+
 /// Regression: the server was killed after 10 s, although it does not claim to survive that.
 #[test]
 #[ignore = "long, needs applications"]

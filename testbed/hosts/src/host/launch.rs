@@ -3,7 +3,6 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -18,11 +17,13 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::sleep;
 
+#[cfg(target_os = "linux")]
+use super::descendant::Descendant;
 use super::excerpt::last_lines;
 use super::layout::Layout;
 use super::log_pipe::LogPipe;
 use super::pipes::NodePipes;
-use super::process::{ProcessGroup, ending, is_crash, tail};
+use super::process::{ProcessGroup, ending, fatal_signal, is_crash, tail};
 use super::{assertions, strays};
 use crate::error::{Error, cannot_start};
 
@@ -173,7 +174,7 @@ pub(crate) trait Process: Send {
     /// The exit status of its first process, if that has ended.
     fn ended(&mut self) -> Option<ExitStatus>;
 
-    /// How the tracer has seen its processes end since it was asked to stop.
+    /// How its processes have ended since it was asked to stop.
     fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
         Vec::new()
     }
@@ -212,7 +213,7 @@ pub(crate) trait Process: Send {
         let mut ends = vec![self.ended()?];
 
         // A shell dies of the signal to stop, and so cannot pass on how its server ends.
-        if ends[0].signal().is_some() {
+        if fatal_signal(ends[0]).is_some() {
             ends.extend(self.ends_in_shutdown());
         }
         ends.into_iter().find(|status| is_crash(*status)).map(|status| self.summary(status))
@@ -249,6 +250,9 @@ pub(crate) struct NativeProcess {
     log: Log,
     log_pipe: Arc<LogPipe>,
     pipes: Option<Pipes>,
+    /// The processes that it had when it was asked to stop.
+    #[cfg(target_os = "linux")]
+    stopping: Vec<Descendant>,
 }
 
 /// The stdin and the stdout of a client.
@@ -320,7 +324,16 @@ impl NativeProcess {
             log,
             log_pipe,
             pipes: None,
+            #[cfg(target_os = "linux")]
+            stopping: Vec::new(),
         })
+    }
+
+    /// Prepares [`Process::ends_in_shutdown`]. Call it just before the signal to stop.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn watch_shutdown(&mut self) {
+        let processes = strays::members_and_descendants(self.process.group());
+        self.stopping.extend(processes.into_iter().filter_map(Descendant::watch));
     }
 
     /// Registers its pipes, if it has any, with the runtime of the calling thread.
@@ -341,6 +354,11 @@ impl Process for NativeProcess {
     fn ended(&mut self) -> Option<ExitStatus> {
         // Whoever learns of its end must find its last words in the log.
         self.process.ended().inspect(|_| _ = self.log_pipe.flush())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
+        self.stopping.iter().filter_map(Descendant::ended).collect()
     }
 
     fn is_alive(&mut self) -> bool {

@@ -75,12 +75,17 @@ pub(crate) fn ending(status: ExitStatus) -> String {
     }
 }
 
-/// Whether a program has died of a bug of its own. A shell passes that on as 128 plus the signal.
+/// The signal that has ended a program. A shell passes it on as 128 plus its number.
+pub(crate) fn fatal_signal(status: ExitStatus) -> Option<Signal> {
+    let number = status.signal().or(status.code().map(|code| code - 128))?;
+    Signal::try_from(number).ok()
+}
+
+/// Whether a program has died of a bug of its own.
 pub(crate) fn is_crash(status: ExitStatus) -> bool {
     use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV};
 
-    let number = status.signal().or(status.code().map(|code| code - 128)).unwrap_or_default();
-    matches!(Signal::try_from(number), Ok(SIGABRT | SIGBUS | SIGFPE | SIGILL | SIGSEGV))
+    matches!(fatal_signal(status), Some(SIGABRT | SIGBUS | SIGFPE | SIGILL | SIGSEGV))
 }
 
 impl ProcessGroup {

@@ -85,10 +85,21 @@ pub(crate) fn find(host: &Path, groups: &[Pid]) -> Vec<Pid> {
     let is_inside = |id: &Pid| all.get(id).is_some_and(|family| groups.contains(&family.group));
     let own: Vec<Pid> = all.keys().copied().filter(|id| is_inside(id) || is_marked(id)).collect();
 
+    with_descendants(&all, &own).filter(|id| !is_inside(id)).collect()
+}
+
+/// The processes of a group, and those that descend from one of them.
+#[cfg(target_os = "linux")]
+pub(crate) fn members_and_descendants(group: Pid) -> Vec<Pid> {
+    let all = all().unwrap_or_default();
+    let members = Vec::from_iter(all.keys().copied().filter(|id| all[id].group == group));
+    with_descendants(&all, &members).collect()
+}
+
+fn with_descendants(all: &BTreeMap<Pid, Family>, roots: &[Pid]) -> impl Iterator<Item = Pid> {
     // The walk is bounded: /proc was not read at one moment, so a reused id could form a cycle.
-    let descends = |id: &Pid| {
+    all.keys().copied().filter(|id| {
         let ancestors = std::iter::successors(Some(*id), |id| Some(all.get(id)?.parent));
-        ancestors.take(all.len()).any(|id| own.contains(&id))
-    };
-    all.keys().copied().filter(|id| !is_inside(id) && descends(id)).collect()
+        ancestors.take(all.len()).any(|id| roots.contains(&id))
+    })
 }

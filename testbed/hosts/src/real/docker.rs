@@ -12,7 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -25,7 +27,7 @@ use self::firewall::{Firewall, Link};
 use crate::error::{DockerError, Error, cannot_start, unusable};
 use crate::host::excerpt::last_lines;
 use crate::host::layout::Layout;
-use crate::host::process::{Guard, Signal};
+use crate::host::process::{Guard, Signal, ending, is_crash};
 use crate::host::{Hosts, LinkChange, State};
 
 /// The containers of a cluster.
@@ -95,6 +97,14 @@ impl Containers {
             _ => Ok(()),
         }
     }
+}
+
+/// How the first process of a container that no longer runs has ended.
+fn exit_status(container: &str) -> Option<ExitStatus> {
+    let code = docker(&["inspect", "--format", "{{.State.ExitCode}}", container]).ok()?;
+
+    // In a status of `wait`, the code is the second byte.
+    Some(ExitStatus::from_raw(code.trim().parse::<i32>().ok()? << 8))
 }
 
 fn is_running(container: &str) -> bool {
@@ -174,7 +184,12 @@ impl Hosts for Containers {
                 let log = self.docker.log(&container);
                 format!("its container exited{}", last_lines(&String::from_utf8_lossy(&log)))
             });
-            states.insert(host, State { is_alive: !has_exited, ended, ..State::default() });
+            let crashed = ended.as_ref().and_then(|ended| {
+                let status = exit_status(&container).filter(|status| is_crash(*status))?;
+                Some(format!("{}: {ended}", ending(status)))
+            });
+            states
+                .insert(host, State { is_alive: !has_exited, ended, crashed, ..State::default() });
         }
         states
     }

@@ -193,6 +193,12 @@ impl Hosts for Processes {
     }
 
     fn signal_together(&self, signals: Vec<(Endpoint, Signal)>) -> Vec<(Endpoint, Signal)> {
+        #[cfg(target_os = "linux")]
+        for (host, _) in signals.iter().filter(|(_, signal)| *signal == Signal::SIGTERM) {
+            let mut running = self.running.lock();
+            running.get_mut(host).into_iter().flatten().for_each(NativeProcess::watch_shutdown);
+        }
+
         let running = self.running.lock();
         let servers = |host| running.get(&host).map_or(&[][..], Vec::as_slice);
 
