@@ -29,6 +29,7 @@ const TOOLS: &[Tool] = &[
                 { docker compose version || test -x /opt/compose/bin/docker-compose; }",
     },
     Tool { name: "Docker", probe: "docker info" },
+    Tool { name: "Docker and Redis", probe: "docker info && command -v redis-server" },
     Tool { name: "git", probe: "command -v git" },
     Tool { name: "RocksDB", probe: "test -f /usr/include/rocksdb/c.h" },
     Tool { name: "ZooKeeper", probe: "test -f /usr/share/java/zookeeper.jar && command -v java" },

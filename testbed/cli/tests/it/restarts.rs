@@ -140,7 +140,7 @@ fn crash_in_a_shutdown_is_seen_behind_a_script() {
 
 /// Regression: the backend `docker` did not look at the exit code of a container.
 #[test]
-#[ignore = "nightly, needs Docker"]
+#[ignore = "nightly, needs Docker and Redis"]
 fn crash_in_a_shutdown_is_seen_in_a_container() {
     let site = Site::new();
     let import = "programs=\"/bin/sh $(command -v redis-server)\"
