@@ -294,7 +294,8 @@ impl<'a> Judge<'a> {
                 Failure::NoEffect { .. }
                 | Failure::OutOfReach { .. }
                 | Failure::Overloaded { .. }
-                | Failure::UnclearReply { .. },
+                | Failure::UnclearReply { .. }
+                | Failure::UnclearShutdown { .. },
             ) => true,
             _ => false,
         }

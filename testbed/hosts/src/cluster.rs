@@ -103,6 +103,8 @@ struct State {
     faulty: BTreeSet<Endpoint>,
     /// The crashes of hosts that a fault has asked to stop.
     shutdown_crashes: Vec<Failure>,
+    /// Why the run cannot pass, if such a crash could have gone unseen.
+    unclear_shutdown: Option<Failure>,
     /// Hosts that have started more than once.
     restarted: BTreeSet<Endpoint>,
     supervised: BTreeMap<Endpoint, Supervised>,

@@ -248,6 +248,8 @@ pub(crate) struct State {
     pub(crate) ended: Option<String>,
     /// The same for the first that has crashed with a signal such as `SIGSEGV`.
     pub(crate) crashed: Option<String>,
+    /// Whether one may have crashed in its shutdown, but its exit status is lost.
+    pub(crate) hides_an_end: bool,
     /// Whether it is started again after that.
     pub(crate) restarts: bool,
     /// Whether it has ended with success, as a server does that goes to the background.
@@ -279,6 +281,7 @@ impl State {
         Self {
             ended,
             crashed: programs.iter_mut().find_map(Process::crash_summary),
+            hides_an_end: programs.iter_mut().any(Process::hides_an_end),
             restarts,
             has_detached,
             lacks_program,

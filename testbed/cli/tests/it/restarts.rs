@@ -85,6 +85,12 @@ fn with_prelude(fault: &str, prelude: &str) -> Ended {
 
 /// Runs a server that `fault` takes down once, with further fields of its system and further flags.
 fn taken_down(fault: &str, fields: &str, script: &str, flags: &str) -> Ended {
+    let site = site_with_one_fault(fault, fields, script);
+    site.line(&format!("run down.toml -s system.toml --seed 1 {flags} -- sh test.sh"))
+}
+
+/// The files that [`taken_down`] runs.
+fn site_with_one_fault(fault: &str, fields: &str, script: &str) -> Site {
     let site = Site::new();
     site.write("system.toml", &format!("nodes = 1\n{fields}\n[[process]]\nrun = '''{script}'''"));
     site.write(
@@ -92,7 +98,7 @@ fn taken_down(fault: &str, fields: &str, script: &str, flags: &str) -> Ended {
         &format!("name = 'x'\n[[fault]]\nat = '1s'\n{fault} = 'all'\nfor = '1s'"),
     );
     site.write("test.sh", "for i in $(seq 20); do redis-cli -h n1 ping; sleep 0.3; done");
-    site.line(&format!("run down.toml -s system.toml --seed 1 {flags} -- sh test.sh"))
+    site
 }
 
 /// Regression: every end of a server was excused by the fault `stop`.
@@ -135,6 +141,49 @@ fn crash_in_a_shutdown_is_seen_behind_a_script() {
         };
         ending_with("exit 1").assert(0, &[]);
         ending_with(r"kill -ABRT \$\$").fails(&["node_stopped"], &["shutting down"]);
+    }
+}
+
+/// A library that refuses `PIDFD_GET_INFO`, as older kernels do.
+const OLD_KERNEL: &str = r"
+#include <errno.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+int ioctl(int fd, unsigned long request, void *argument) {
+    if ((request & 0xffff) != 0xff0b)
+        return syscall(SYS_ioctl, fd, request, argument);
+    errno = ENOTTY;
+    return -1;
+}";
+
+/// Regression: before Linux 6.15, a run with a crash behind a script passed.
+#[test]
+#[ignore = "long, needs applications"]
+fn shutdown_whose_exit_status_is_lost_is_inconclusive() {
+    let on_old_kernel = |script: &str| {
+        let site = site_with_one_fault("stop", "", script);
+        site.write("old.c", OLD_KERNEL);
+        site.privileged_shell("cc -shared -fPIC -o old.so old.c").assert(0, &[]);
+        site.shell(
+            "LD_PRELOAD=$PWD/old.so bin/splitbrain run down.toml -s system.toml --seed 1 \
+             --backend local -- sh test.sh",
+        )
+    };
+    let server = |last: &str| format!("trap '{last}' TERM; {REDIS} & wait");
+    let behind = |script: &str, last: &str| {
+        on_old_kernel(&format!(r#"sh -c '{script}' "{}""#, server(last)))
+    };
+
+    // The script dies of the signal, or its handler does not wait for the server.
+    let advice = ["may have crashed in its shutdown", "`exec`"];
+    behind(r#"sh -c "$0"; sleep 1"#, r"kill -ABRT \$\$").assert(3, &advice);
+    behind(r#"trap exit TERM; sh -c "$0" & wait"#, r"sleep 1; kill -ABRT \$\$").assert(3, &advice);
+
+    // The advice works. Like a JVM, this server ends with the code of a death by SIGTERM.
+    for script in [r#"exec sh -c "$0""#, r#"trap exit TERM; sh -c "$0""#] {
+        behind(script, "wait; exit 143").assert(0, &[]);
+        behind(script, r"kill -ABRT \$\$").assert(1, &["exit code 134", "shutting down"]);
     }
 }
 

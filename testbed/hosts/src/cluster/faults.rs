@@ -146,6 +146,13 @@ impl ServerCluster {
         if let Some(how) = state.crashed.filter(|_| !is_excused) {
             let why = format!("{how}\nit was shutting down for the fault `stop`");
             self.state().shutdown_crashes.push(Failure::NodeStopped { node: host, why });
+        } else if state.hides_an_end && !is_excused {
+            let what = format!(
+                "{host} may have crashed in its shutdown: a script has ended before its server, \
+                 and this kernel does not keep the server's exit status; start the server with \
+                 `exec`, or use virtual time or Linux 6.15"
+            );
+            self.state().unclear_shutdown = Some(Failure::UnclearShutdown { what });
         }
 
         // At the end of another fault, a new process may have taken its place.

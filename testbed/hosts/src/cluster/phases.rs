@@ -203,6 +203,7 @@ impl ServerCluster {
             }
             None => {
                 run.failures.append(&mut self.state().shutdown_crashes);
+                run.failures.extend(self.state().unclear_shutdown.take());
                 run.failures.extend(self.alarm.http.unclear_reply());
                 let states = self.call(|hosts| hosts.states()).await.into_iter();
                 let for_good = states.filter(|(_, state)| !state.restarts);

@@ -1,8 +1,10 @@
 //! How a process ends that is no child of this program, such as a server behind a script.
 //!
 //! Only the parent can wait for a process, and a shell that dies of SIGTERM no longer does. But
-//! `/proc` shows the status of a zombie, and since Linux 6.15 a pidfd keeps it after that.
+//! `/proc` shows the status of a zombie, and since Linux 6.15 a pidfd keeps it after that. On
+//! an older kernel the status is then lost, which makes the run inconclusive.
 
+use std::fs;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -13,17 +15,42 @@ use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
 use rustix::process::{PidfdFlags, pidfd_open};
 
+use super::strays;
+
 /// A process whose end is of interest.
 pub(crate) struct Descendant {
     id: Pid,
-    pidfd: OwnedFd,
+    pidfd: Option<OwnedFd>,
+    /// Whether SIGTERM lets it run more of its own code. Otherwise it cannot crash in a shutdown.
+    shuts_down: bool,
+    /// Whether its parent ends first, and so cannot pass on its status.
+    is_orphaned: bool,
 }
 
 impl Descendant {
-    /// `None` if the process is already gone.
+    /// Call this before SIGTERM is sent. `None` if the process is already gone.
     pub(crate) fn watch(id: Pid) -> Option<Self> {
         let process = rustix::process::Pid::from_raw(id.as_raw())?;
-        Some(Self { id, pidfd: pidfd_open(process, PidfdFlags::empty()).ok()? })
+        let parent = Pid::from_raw(stat(id)?.ppid);
+
+        Some(Self {
+            id,
+            pidfd: pidfd_open(process, PidfdFlags::empty()).ok(),
+            shuts_down: survives_sigterm(id),
+            is_orphaned: !survives_sigterm(parent),
+        })
+    }
+
+    /// Call this after the command that has started it has ended.
+    pub(crate) fn note_end_of_command(&mut self) {
+        self.is_orphaned |= strays::runs(self.id);
+    }
+
+    /// Whether it may have crashed in its shutdown without anybody learning of that.
+    pub(crate) fn has_ended_unseen(&self) -> bool {
+        // The kernel keeps the status before it removes the process from /proc.
+        let is_forgotten = stat(self.id).is_none() && self.kept_status().is_none();
+        self.shuts_down && self.is_orphaned && is_forgotten
     }
 
     /// Its exit status, if it has ended and the kernel still knows how.
@@ -33,20 +60,35 @@ impl Descendant {
     }
 
     fn status_of_zombie(&self) -> Option<i32> {
-        let stat = Stat::from_file(format!("/proc/{}/stat", self.id)).ok()?;
+        let stat = stat(self.id)?;
         stat.exit_code.filter(|_| stat.state == 'Z')
     }
 
     #[expect(unsafe_code)]
     fn kept_status(&self) -> Option<i32> {
+        let pidfd = self.pidfd.as_ref()?;
         let wanted = u64::from(libc::PIDFD_INFO_EXIT);
 
         // SAFETY: The structure has only integers, and the request states its size.
         let (result, info) = unsafe {
             let mut info: libc::pidfd_info = std::mem::zeroed();
             info.mask = wanted;
-            (libc::ioctl(self.pidfd.as_raw_fd(), libc::PIDFD_GET_INFO, &raw mut info), info)
+            (libc::ioctl(pidfd.as_raw_fd(), libc::PIDFD_GET_INFO, &raw mut info), info)
         };
         (result == 0 && info.mask & wanted != 0).then_some(info.exit_code)
     }
+}
+
+fn stat(process: Pid) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{process}/stat")).ok()
+}
+
+/// Whether a process catches, ignores or blocks SIGTERM.
+fn survives_sigterm(process: Pid) -> bool {
+    let Some(stat) = stat(process) else { return false };
+    let survived = stat.sigcatch | stat.sigignore | stat.blocked;
+
+    // While a thread is in `sigwait`, the signals that it waits for do not show as blocked.
+    let waits_in = fs::read_to_string(format!("/proc/{process}/wchan")).unwrap_or_default();
+    survived & (1 << (libc::SIGTERM - 1)) != 0 || waits_in.contains("sigtimedwait")
 }

@@ -179,6 +179,11 @@ pub(crate) trait Process: Send {
         Vec::new()
     }
 
+    /// Whether one of those ends is lost, and may have been a crash. Ask during the shutdown too.
+    fn hides_an_end(&mut self) -> bool {
+        false
+    }
+
     /// Whether any of its processes still runs.
     fn is_alive(&mut self) -> bool;
 
@@ -250,7 +255,7 @@ pub(crate) struct NativeProcess {
     log: Log,
     log_pipe: Arc<LogPipe>,
     pipes: Option<Pipes>,
-    /// The processes that it had when it was asked to stop.
+    /// The other processes that it had when it was asked to stop.
     #[cfg(target_os = "linux")]
     stopping: Vec<Descendant>,
 }
@@ -332,7 +337,10 @@ impl NativeProcess {
     /// Prepares [`Process::ends_in_shutdown`]. Call it just before the signal to stop.
     #[cfg(target_os = "linux")]
     pub(crate) fn watch_shutdown(&mut self) {
-        let processes = strays::members_and_descendants(self.process.group());
+        let first = self.process.group();
+        let mut processes = strays::members_and_descendants(first);
+        processes.retain(|process| *process != first);
+
         self.stopping.extend(processes.into_iter().filter_map(Descendant::watch));
     }
 
@@ -359,6 +367,16 @@ impl Process for NativeProcess {
     #[cfg(target_os = "linux")]
     fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
         self.stopping.iter().filter_map(Descendant::ended).collect()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn hides_an_end(&mut self) -> bool {
+        if self.ended().and_then(fatal_signal).is_none() {
+            return false;
+        }
+
+        self.stopping.iter_mut().for_each(Descendant::note_end_of_command);
+        self.stopping.iter().any(Descendant::has_ended_unseen)
     }
 
     fn is_alive(&mut self) -> bool {

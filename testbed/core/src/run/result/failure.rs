@@ -106,6 +106,11 @@ pub enum Failure {
         /// The request, its reply, and the remedy.
         what: String,
     },
+    /// A fault has asked a server to stop, and whether it then crashed is not known.
+    UnclearShutdown {
+        /// The host, the reason, and the remedy.
+        what: String,
+    },
     /// Every fault that the seed has drawn was skipped.
     NoDrawnFault {
         /// Their number.
@@ -280,6 +285,7 @@ impl Failure {
             | Self::FaultFailed { .. }
             | Self::MayBeStuck { .. }
             | Self::UnclearReply { .. }
+            | Self::UnclearShutdown { .. }
             | Self::CommandMissedFaults { .. }
             | Self::NothingTested { .. }
             | Self::StepMissed { .. } => true,
@@ -403,6 +409,7 @@ impl Failure {
             Self::Unfinished { .. } => "not finished",
             Self::MayBeStuck { .. } => "may be stuck",
             Self::UnclearReply { .. } => "unclear reply",
+            Self::UnclearShutdown { .. } => "unclear shutdown",
             Self::Invariant { .. } => "an invariant is broken",
             Self::Panicked { message } => {
                 let place = message.rsplit_once(" (").map(|(_, place)| place);
@@ -471,6 +478,7 @@ impl Failure {
             | Self::Overloaded { what }
             | Self::MayBeStuck { what }
             | Self::UnclearReply { what }
+            | Self::UnclearShutdown { what }
             | Self::Unfinished { what } => what.clone(),
             Self::NodeStopped { node, why } => format!("{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
