@@ -9,7 +9,7 @@
 
 # Without a registry, set these to local images.
 ARG RUNTIME_IMAGE=debian:bookworm-slim
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 
 # The runtime environment of `kv`.
 FROM ${RUNTIME_IMAGE} AS base

@@ -66,7 +66,7 @@ services:
       target: ${BUILD_TARGET:-kv}
       args:
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
-        BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.95-bookworm}
+        BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.100-bookworm}
     command: serve --config /etc/kv.toml --node-id 1 --listen 0.0.0.0:7001 --advertise n1:7001 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7001:7001"

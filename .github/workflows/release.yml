@@ -17,7 +17,7 @@ jobs:
   archive:
     runs-on: ubuntu-24.04
     # The programs then run with glibc 2.36 and later.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -76,7 +76,7 @@ jobs:
   book:
     needs: publish
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     permissions:
       contents: read
       id-token: write

@@ -312,7 +312,7 @@ impl<'de> de::Visitor<'de> for Visitor {
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         // The length is not known in advance. With a buffer on the stack, a short list is allocated
         // only once.
-        let mut elements = smallvec::SmallVec::<[Value; 16]>::new();
+        let mut elements = smallvec::SmallVec::<Value, 16>::new();
         while let Some(element) = list.next_element()? {
             elements.push(element);
         }

@@ -15,7 +15,7 @@ use kv::engine::{Change, Engine, EngineConfig, EngineKind, open};
 use kv::fs::FileSystem;
 use kv::fs::os::OsFileSystem;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 const PAIRS: u32 = 200_000;
 const VALUE_BYTES: usize = 128;
@@ -104,7 +104,7 @@ fn bench_engine(criterion: &mut Criterion, kind: EngineKind) {
 mod bare_redb {
     //! redb on its own file.
 
-    use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition};
+    use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable as _, TableDefinition};
 
     use super::*;
 
@@ -157,7 +157,8 @@ mod bare_redb {
             });
             criterion.bench_function(&format!("redb/{name}/scan/bare"), |bencher| {
                 bench_scan(bencher, |from| {
-                    let pairs = table(&database).range(from..).expect("a scan").take(100);
+                    let table = table(&database);
+                    let pairs = table.range(from..).expect("a scan").take(100);
                     let copied = pairs.map(|pair| {
                         let (key, value) = pair.expect("a pair");
                         let key = Bytes::copy_from_slice(key.value());

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 /// Waits that double from `first` to `max`.
 #[derive(Clone, Debug)]

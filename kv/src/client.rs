@@ -18,7 +18,7 @@ use kv_core::{
     Condition, Epoch, Level, NodeId, OwnedSlots, Refusal, ShardId, Slot, Version, slot_of,
 };
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::config::SESSION_TIMEOUT;
 use crate::credentials::Credentials;

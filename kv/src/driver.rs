@@ -39,7 +39,7 @@ use kv_core::{
     ShardId, ShardRecord, Timer, Version,
 };
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 

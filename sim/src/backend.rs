@@ -31,7 +31,7 @@ use kv::coordination::tree::Tree;
 use kv_core::{NodeId, ShardId};
 use kv_testbed::ending::{Placement, Statuses};
 use kv_testbed::session::Session;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::messages::{Message, Party};
 use testbed::cluster::{

@@ -25,7 +25,7 @@ use kv_core::{NodeId, ShardId, placement};
 use madsim::runtime::Handle;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
 use crate::checks::{Checks, Observer};

@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use kv::fs::FileSystem;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 /// Distribution of the extra delay of rare slow events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

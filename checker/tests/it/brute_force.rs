@@ -282,7 +282,7 @@ fn compare_locks(cases: u32) {
         damage in damage(),
     )| {
         let generate = |rng: &mut rand::rngs::StdRng, _: &Value| {
-            (if rand::Rng::random(rng) { "acquire" } else { "release" }, Value::Null)
+            (if rand::RngExt::random(rng) { "acquire" } else { "release" }, Value::Null)
         };
         let events = simulation.run(generate, |lock, f, _| {
             *lock = step(lock, f, &Value::Null)?;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use splitbrain_checker::{Event, EventKind, Value};
 
 const SESSIONS: usize = 20;

@@ -5,7 +5,7 @@ mod workloads;
 
 use std::collections::BTreeSet;
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use splitbrain_checker::{Bank, Check, Counter, Event, EventKind, History, Set, Value};
 
 use crate::simulation::Simulation;

@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BinaryHeap},
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use splitbrain_checker::{Event, EventKind, Value};
 
 /// Mean duration of an operation, in nanoseconds.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use hosts::servers::Servers;
+use redis::AsyncConnectionConfig;
 use redis::aio::MultiplexedConnection;
 
 use crate::load::{Operation, Store};
@@ -21,9 +22,13 @@ pub(crate) async fn clients(
     count: usize,
 ) -> anyhow::Result<Vec<MultiplexedConnection>> {
     let primary = redis::Client::open(format!("redis://{}", servers.ip(1)))?;
+    // The library would give up on a reply after half a second, which would hide slow writes.
+    let patient =
+        AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+
     let mut clients = Vec::new();
     for _ in 0..count {
-        clients.push(primary.get_multiplexed_async_connection().await?);
+        clients.push(primary.get_multiplexed_async_connection_with_config(&patient).await?);
     }
     Ok(clients)
 }

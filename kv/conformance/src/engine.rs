@@ -25,7 +25,7 @@ use kv::engine::{self, Change, Engine, EngineConfig, EngineError, EngineKind, Pa
 use kv::fs::FileSystem;
 use kv::fs::os::OsFileSystem;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 pub use map::check_on;
 

@@ -21,29 +21,35 @@ macro_rules! number {
 
 number!(
     /// One process with its disk. A node that lost synced bytes is a new node (R18).
-    NodeId, "n"
+    NodeId,
+    "n"
 );
 number!(
     /// A replica set: one writer and its read replicas.
-    ShardId, "s"
+    ShardId,
+    "s"
 );
 number!(
     /// A shard's configuration number, like a term in Raft. A new writer, a rollback or a
     /// membership change starts a new epoch.
-    Epoch, "e"
+    Epoch,
+    "e"
 );
 number!(
     /// The sequence number of a log entry within its shard, from 1. Zero is the position before the
     /// first entry.
-    Offset, "o"
+    Offset,
+    "o"
 );
 number!(
     /// A session with the coordination service. An id is never used twice.
-    SessionId, "x"
+    SessionId,
+    "x"
 );
 number!(
     /// Identifies one waiting request of one driver. The driver never uses an id twice.
-    RequestId, "r"
+    RequestId,
+    "r"
 );
 
 /// Formats nodes as a human-readable list.

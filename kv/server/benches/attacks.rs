@@ -91,13 +91,14 @@ async fn idle_strangers(node: String) {
 
 /// Opens 2,000 connections a second that send nothing.
 async fn silent_flood(node: String) {
-    let (started, mut silent) = (tokio::time::Instant::now(), VecDeque::new());
-    for number in 0_u32.. {
+    let mut pace = tokio::time::interval(Duration::from_micros(500));
+    let mut silent = VecDeque::new();
+    loop {
         silent.extend(TcpStream::connect(&node).await);
         if silent.len() > 3000 {
             silent.pop_front();
         }
-        tokio::time::sleep_until(started + Duration::from_micros(500) * number).await;
+        pace.tick().await;
     }
 }
 

@@ -148,7 +148,7 @@ impl LockRequest {
         match position {
             Ok(LockPosition::Holder) => self.held = true,
             Ok(LockPosition::Behind { path, ahead }) => {
-                self.behind = Some(path).filter(|_| !self.has_changed);
+                self.behind = (!self.has_changed).then_some(path);
                 let due_at = now + self.hold_max.saturating_mul(ahead);
                 self.due_at = Some(self.due_at.map_or(due_at, |earlier| earlier.min(due_at)));
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kv_core::{NodeId, SessionId, SetResult};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 

@@ -312,6 +312,7 @@ fn deadline_in(time: Duration) -> Duration {
 type AttemptResult = Result<kv_core::Outcome<Reply>, Outcome<Reply>>;
 
 /// Sends a request as a separate call.
+#[expect(clippy::result_large_err, reason = "the error is the outcome that the caller returns")]
 async fn call(
     client: &mut KvClient<Channel>,
     caller: &Identity,
@@ -358,6 +359,7 @@ async fn call(
 }
 
 /// Sends a request over a stream.
+#[expect(clippy::result_large_err, reason = "the error is the outcome that the caller returns")]
 async fn send_over(
     stream: &RequestStream,
     address: &str,

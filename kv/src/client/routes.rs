@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::{NodeId, ShardId, Slot};
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 use super::ReplicaChoice;
 use crate::status::{ClusterMap, ShardView};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_core::migration::{Migration, MigrationId, SlotChange, SlotState};
 use kv_core::{Epoch, Input, NodeId, Offset, SlotRange};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 
 use super::Driver;

@@ -234,7 +234,7 @@ impl Driver {
         let view = self.store.view()?;
         self.reads.ranges += 1;
         self.spawn_read(
-            move || read(&view).map(|found| Some(found).filter(|_| view.is_current())),
+            move || read(&view).map(|found| view.is_current().then_some(found)),
             |driver, found, _| {
                 driver.reads.ranges -= 1;
                 driver.reads.was_outdated = found.is_none();

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kv_core::{Body, Epoch, Event, Input, Message, NodeId, Version};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

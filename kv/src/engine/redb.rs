@@ -29,7 +29,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard};
-use redb::{Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition};
+use redb::{
+    CompactionMode, Database, ReadOnlyTable, ReadableDatabase, ReadableTable as _, StorageBackend,
+    TableDefinition,
+};
 
 use self::blocks::{Blocks, Usage};
 use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
@@ -204,7 +207,7 @@ fn compact(
 
     let compacted = attempt(name, || {
         let blocks = open_blocks(file, Origin::Existing)?.compacting(has_space);
-        Ok(open_database(config, blocks)?.compact()?)
+        Ok(open_database(config, blocks)?.compact(CompactionMode::Balanced)?)
     });
 
     match compacted {
@@ -286,7 +289,7 @@ impl Engine for RedbEngine {
         self.attempt(|| {
             let snapshot = self.read_snapshot();
             let mut page = Page::new(bytes_max);
-            for pair in snapshot.range::<&[u8]>(keys)? {
+            for pair in snapshot.range(keys)? {
                 let (key, value) = pair?;
                 if !page.take(key.value(), value.value()) {
                     break;

@@ -121,8 +121,8 @@ impl Header {
             suspect.byte,
             self.runs,
         ];
-        for (number, place) in numbers.iter().zip(bytes[16..72].chunks_exact_mut(8)) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (number, place) in numbers.iter().zip(bytes[16..72].as_chunks_mut().0) {
+            *place = number.to_le_bytes();
         }
         bytes[72..76].copy_from_slice(&self.runs_crc.to_le_bytes());
 

@@ -12,7 +12,6 @@ use kv_core::{
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
-use prost::Message as _;
 
 use super::*;
 use crate::message::{Copied, CopyPosition, CopyReply, CopyRequest, Lane, SnapshotChunk};

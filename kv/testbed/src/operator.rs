@@ -9,7 +9,7 @@ use kv::client::{AdminError, Client};
 use kv_core::placement::{Accepted, Command, Overview, PlacementMode, RequestState};
 use kv_core::{NodeId, ShardId};
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde::{Deserialize, Serialize};

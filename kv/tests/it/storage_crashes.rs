@@ -19,7 +19,7 @@ use kv::wal;
 use kv_conformance::fs::{Disk, LeftOut, Recorder};
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::mpsc;
 
 /// Number of random selections at each crash, in addition to none and all.

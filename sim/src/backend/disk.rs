@@ -11,7 +11,7 @@ use checker::Event;
 use kv::coordination::registry::disk_path;
 use kv::error::ClientError;
 use kv_core::{NodeId, Refusal};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::run::result::Failure;
 use testbed::spec::scenario::{BitFlipTarget, DiskFault, Scenario};

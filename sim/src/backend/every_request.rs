@@ -14,7 +14,7 @@ use kv::request::{Reply, Request};
 use kv::scan::{Row, Scan};
 use kv_core::{Condition, Epoch, Etag, Level, Version, slot_of};
 use kv_testbed::data::PRIVATE_PREFIX;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::run::result::Failure;

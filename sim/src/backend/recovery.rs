@@ -11,7 +11,7 @@ use kv::client::{AdminError, Client};
 use kv_core::placement::{Command, Overview};
 use kv_core::{NodeId, ShardId};
 use kv_testbed::operator::{self, Operator, one_line};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Endpoint, ResolvedFault};

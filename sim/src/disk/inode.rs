@@ -21,7 +21,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::DiskCounters;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 /// Mapping from names to inodes.

@@ -48,7 +48,7 @@ impl SimDisk {
             return None;
         }
 
-        let chosen = rand::Rng::random_range(&mut state.rng, 0..regions.len());
+        let chosen = rand::RngExt::random_range(&mut state.rng, 0..regions.len());
         let Region { file, inode, bytes } = regions.swap_remove(chosen);
         state.flip(file, inode, bytes)
     }

@@ -177,7 +177,6 @@ const RENAMED: [(&str, &[&str]); 5] = [
 const EXIT_USAGE: u8 = Outcome::Error.exit_code();
 
 /// Runs the program and returns its exit code.
-#[must_use]
 pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     #[cfg(not(madsim))]
     clients::program::offer();

@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
 use checker::Value;
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, FromRedisValue, cmd};
+use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, cmd};
 use testbed::workload::Completion;
 
 use super::request::{Key, Request, value};
@@ -61,7 +61,10 @@ impl Redis {
 
     async fn open(address: &str) -> anyhow::Result<Self> {
         let client = redis::Client::open(format!("redis://{address}"))?;
-        Ok(Self(client.get_multiplexed_async_connection().await?))
+        // The library's own timeouts would end an operation before the scenario's deadline.
+        let patient =
+            AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        Ok(Self(client.get_multiplexed_async_connection_with_config(&patient).await?))
     }
 
     async fn log_in(mut self, config: &Config) -> anyhow::Result<Self> {
@@ -94,11 +97,11 @@ impl Redis {
         let range = (key.within("logs"), format!("1-{offset}"), "+", "COUNT", POLLED_MAX);
         let entries: Vec<redis::Value> = self.query(cmd("XRANGE").arg(range)).await?;
 
-        let message = |entry: &redis::Value| {
+        let message = |entry: redis::Value| {
             let (id, (_, stored)): (String, (String, Vec<u8>)) = redis::from_redis_value(entry)?;
             Ok(Value::from([value(id.trim_start_matches("1-")), value(stored)]))
         };
-        entries.iter().map(message).collect()
+        entries.into_iter().map(message).collect()
     }
 
     /// Waits until the last write is as safe as the options ask. The primary has it by now, so no

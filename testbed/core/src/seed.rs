@@ -32,7 +32,7 @@ pub fn one_of<T: Copy>(choices: &[T], rng: &mut StdRng) -> T {
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     use super::*;
 

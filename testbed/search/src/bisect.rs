@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checker::text::{counted, listed};
-use rand::Rng as _;
+use rand::RngExt as _;
 use report::bisection::{Bisection, ForkOutcome, Rise};
 use testbed::error::Error;
 use testbed::output::run_dir::command;

@@ -35,7 +35,7 @@ pub(crate) mod steps;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::seed::stream;

@@ -225,7 +225,7 @@ pub(crate) fn files_in(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     for entry in walkdir::WalkDir::new(dir) {
         let entry = entry?;
         if entry.file_type().is_file() {
-            files.extend(entry.path().strip_prefix(dir).map(Path::to_owned));
+            files.push(entry.relative_path().to_owned());
         }
     }
     Ok(files)

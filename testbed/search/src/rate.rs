@@ -64,7 +64,7 @@ impl fmt::Display for Rate {
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     use super::*;
     use testbed::seed::stream;

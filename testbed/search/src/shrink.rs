@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 use checker::EventKind;
 use checker::maelstrom::Promise;
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::cluster::patience::BRIEF_WAIT;
 use testbed::error::Error;
 use testbed::output::run_dir::command;

@@ -29,7 +29,7 @@ use std::time::Duration;
 use nix::libc;
 use nix::sys::ptrace;
 use nix::unistd::Pid;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
 use siphasher::sip::SipHasher13;

@@ -78,7 +78,7 @@ fn saturating_nanos(nanos: u128) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use rand_xoshiro::Xoshiro256PlusPlus;
 
     use super::*;

@@ -9,7 +9,7 @@ mod capacity;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 pub use self::capacity::Capacity;

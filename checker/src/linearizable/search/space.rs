@@ -18,7 +18,7 @@
 
 use std::rc::Rc;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     intervals::{Intervals, Span},
@@ -54,7 +54,7 @@ pub(super) struct Configuration {
     /// Whether the last call could have waited, and nothing has depended on it yet (rule 2).
     is_unobserved: bool,
     /// The three sets of [`Status`], one after the other.
-    bits: SmallVec<[u64; 3]>,
+    bits: SmallVec<u64, 3>,
     /// Number of used calls in each class of open calls, by slot.
     pub(super) used: Rc<[u32]>,
     /// Weighted number of all open calls that were used.
@@ -67,7 +67,7 @@ pub(super) struct Key {
     level: u32,
     state: u32,
     /// The set [`Status::Due`].
-    due: SmallVec<[u64; 1]>,
+    due: SmallVec<u64, 1>,
 }
 
 /// Cost of an open overwrite. It can do more than other calls, which cost one less.
@@ -100,7 +100,7 @@ impl Configuration {
     }
 
     pub(super) fn key(&self) -> Key {
-        let due = SmallVec::from_slice(&self.bits[..self.words_per_set()]);
+        let due = SmallVec::from(&self.bits[..self.words_per_set()]);
         Key { level: self.level, state: self.state, due }
     }
 
@@ -214,7 +214,7 @@ impl<'p, M: Model> Space<'p, M> {
             level: 0,
             state: 0,
             is_unobserved: false,
-            bits: smallvec![0; 3 * self.pending.slots.div_ceil(64).max(1)],
+            bits: std::iter::repeat_n(0, 3 * self.pending.slots.div_ceil(64).max(1)).collect(),
             used: vec![0; self.available.slots].into(),
             cost: 0,
         };

@@ -17,7 +17,7 @@ pub(super) struct VisitedSet {
     /// All that were added, in that order. Those that were replaced are `None`.
     pub(super) all: Vec<Option<Configuration>>,
     /// Indexes in `all`.
-    by_key: Map<Key, SmallVec<[u32; 4]>>,
+    by_key: Map<Key, SmallVec<u32, 4>>,
     /// Estimated memory in bytes.
     pub(super) size: usize,
     /// Number of comparisons that have not been counted as steps yet.

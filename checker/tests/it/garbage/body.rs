@@ -14,7 +14,7 @@ pub fn judge(history: &[u8], events: &[u8]) {
     let reading = Reading::default();
     let options = Options { limits, ..Options::default() };
 
-    let file = Some((events, "events")).filter(|_| !events.is_empty());
+    let file = (!events.is_empty()).then_some((events, "events"));
     let run = Run::parse(history, "history", file, &reading, &options).expect("bytes can be read");
     assert!(!page(&run).is_empty());
     assert!(run.errors().iter().all(|error| !error.contains(char::is_control)));

@@ -1,6 +1,6 @@
 //! The checks of Maelstrom's workloads agree in both directions with their definitions.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use splitbrain_checker::{Analysis, EventKind, ModelName, Options, Recorder, Value, Verdict};
 

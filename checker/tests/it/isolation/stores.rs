@@ -2,7 +2,7 @@
 //!
 //! Nothing relies on a store keeping a certain level: the oracle judges each history.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use splitbrain_checker::EventKind;
 
 use super::case::{Case, Datatype, Step, Transaction, writes};

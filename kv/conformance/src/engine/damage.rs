@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use kv::engine::{Engine, EngineError, EngineKind};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::process::{Child, FAILED};
 use super::{Content, END, KEYS, apply, batch, batches_in, in_dir, open, temporary_dir};

@@ -8,7 +8,7 @@ use kv::engine::{EngineError, EngineKind};
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{check_recovery, open, write_batches};
 use crate::fs::{Disk, Hook, HookedFileSystem, Operation, Recorder, Step};

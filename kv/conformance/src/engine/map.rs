@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv::engine::{Change, Engine, EngineConfig, EngineKind, Pair, Reclaimed, open, remove};
 use kv::fs::FileSystem;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::{END, NAME, contents};
 

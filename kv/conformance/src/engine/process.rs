@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use kv::engine::EngineKind;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{check_recovery, in_dir, open, temporary_dir, write_batches};
 

@@ -17,7 +17,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use kv::client::{Client, ClientConfig};
 use kv_core::limits::VALUE_BYTES_MAX;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_distr::Zipf;
 
 use super::arguments::{self, Level, Target};

@@ -7,7 +7,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use kv_core::NodeId;
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -99,7 +98,7 @@ impl Identity {
         let private_key = self.private_key().with_context(|| no_pem("private key", key))?;
         check_time(&chain[0], cert)?;
 
-        let pair = CertifiedKey::from_der(chain.clone(), private_key, &ring::default_provider());
+        let pair = CertifiedKey::from_der(chain.clone(), private_key, &super::tls::provider());
         pair.map(drop).with_context(|| {
             format!(
                 "the key in {} does not belong to the certificate in {}",

@@ -172,6 +172,7 @@ impl ClientCertVerifier for OwnershipOnly {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+#[expect(deprecated, reason = "the alternative, aws-lc-rs, is a large C library to compile")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use checker::{Guarantee, History, Limits, Verdict};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::support::clients::{Clients, GUARANTEES, KEYS};
 use crate::support::served::Served;

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use crate::support::eventually;
-use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, serves, start, write};
+use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, crypto, serves, start, write};
 use crate::support::served::kv;
 
 const TOKEN: &str = "a-token-of-a-client-0123456789";
@@ -53,7 +53,11 @@ fn tls(certs: &Certs, identity: Option<&str>) -> TlsConfig {
         let key = PrivateKey::from_pem(&pem(&format!("{name}.key"))).unwrap();
         ClientCert::new_with_certs(&[certificate], key)
     });
-    TlsConfig::builder().root_certs(RootCerts::new_with_certs(&[ca])).client_cert(shown).build()
+    TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(crypto())
+        .root_certs(RootCerts::new_with_certs(&[ca]))
+        .client_cert(shown)
+        .build()
 }
 
 fn url(scheme: &str, address: SocketAddr, path: &str) -> String {

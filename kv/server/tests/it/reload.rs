@@ -15,7 +15,9 @@ use tonic::Code;
 use tonic::transport::Channel;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-use crate::support::guarded::{Certs, Guarded, TIMEOUT, client, serves, start, until, write};
+use crate::support::guarded::{
+    Certs, Guarded, TIMEOUT, client, crypto, serves, start, until, write,
+};
 use crate::support::ports::free_address;
 use crate::support::served::Served;
 use crate::support::watched::Watched;
@@ -237,7 +239,10 @@ async fn process_reports_the_expiry_and_follows_its_files() {
     let process = Served::spawn(&certs.path("data"), &free_address(), &flags).wait();
 
     let ca = Certificate::from_pem(read(&certs.path("peer-ca.pem")).as_bytes()).unwrap();
-    let tls = TlsConfig::builder().root_certs(RootCerts::new_with_certs(&[ca])).build();
+    let tls = TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(crypto())
+        .root_certs(RootCerts::new_with_certs(&[ca]))
+        .build();
     let agent = ureq::Agent::config_builder().tls_config(tls).build().new_agent();
     let reports = |metric: &str| {
         let mut reply = agent.get(format!("https://{http}/metrics")).call().unwrap();

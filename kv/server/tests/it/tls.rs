@@ -24,7 +24,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use tonic::{Code, Request, Status};
 
 use crate::support::guarded::{
-    Certs, Guarded, TIMEOUT, client, holds, serves, start, until, write,
+    Certs, Guarded, TIMEOUT, client, crypto, holds, serves, start, until, write,
 };
 
 const TOKEN: &str = "correct-horse-battery-staple";
@@ -187,13 +187,13 @@ async fn certificate_without_its_key_fails_the_handshake() {
     let certificate = |name| CertificateDer::from_pem_file(certs.path(name)).unwrap();
 
     for (failures, version) in (1..).zip(rustls::ALL_VERSIONS) {
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = crypto();
         let key = PrivateKeyDer::from_pem_file(certs.path("client.key")).unwrap();
         let key = provider.key_provider.load_private_key(key).unwrap();
         let stolen = CertifiedKey::new(vec![certificate("operator.pem")], key);
         let mut roots = rustls::RootCertStore::empty();
         roots.add(certificate("peer-ca.pem")).unwrap();
-        let config = rustls::ClientConfig::builder_with_provider(provider.into())
+        let config = rustls::ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap()
             .with_root_certificates(roots)
@@ -215,8 +215,8 @@ async fn client_rejects_an_expired_node_certificate() {
     let certificates = pem("pem");
     let chain = CertificateDer::pem_slice_iter(&certificates).map(Result::unwrap);
     let key = PrivateKeyDer::from_pem_slice(&pem("key")).unwrap();
-    let provider = tokio_rustls::rustls::crypto::ring::default_provider();
-    let config = ServerConfig::builder_with_provider(provider.into())
+    let provider = crypto();
+    let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

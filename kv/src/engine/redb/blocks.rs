@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use crate::engine::Reclaimed;
 use crate::fs::File;
@@ -189,8 +189,8 @@ impl Blocks {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
 
-            for (sum, bytes) in of_blocks.iter_mut().zip(bytes.chunks_exact(4)) {
-                *sum = bytes.try_into().map(u32::from_le_bytes).unwrap_or_default();
+            for (sum, bytes) in of_blocks.iter_mut().zip(bytes.as_chunks().0) {
+                *sum = u32::from_le_bytes(*bytes);
             }
         }
         sums.written = count_written(&sums.of_blocks);
@@ -237,13 +237,14 @@ impl Blocks {
     }
 
     /// Runs `work` with the file, unless an earlier call failed.
-    fn attempt(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fn attempt(&self, work: impl FnOnce() -> io::Result<()>) -> Result<(), BackendError> {
         if let Some(first) = self.failure.get() {
-            return Err(io::Error::other(format!("an earlier call failed: {first}")));
+            return Err(io::Error::other(format!("an earlier call failed: {first}")).into());
         }
 
-        work().inspect_err(|error| {
+        work().map_err(|error| {
             let _ = self.failure.set(error.to_string());
+            error.into()
         })
     }
 
@@ -330,11 +331,11 @@ impl Sums {
 }
 
 impl StorageBackend for Blocks {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(logical_len(self.file.len()?))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let end = offset + out.len() as u64;
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         // Block 0 is the only one of which redb reads a part.
@@ -359,7 +360,7 @@ impl StorageBackend for Blocks {
         })
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.attempt(|| {
             self.file.set_len(physical_len(len))?;
             self.sums.lock().resize(len.div_ceil(BLOCK_BYTES));
@@ -367,7 +368,7 @@ impl StorageBackend for Blocks {
         })
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.attempt(|| {
             self.sums.lock().write(self.file.as_ref())?;
 
@@ -383,7 +384,7 @@ impl StorageBackend for Blocks {
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let end = offset + data.len() as u64;
         let is_whole = offset.is_multiple_of(BLOCK_BYTES) && end.is_multiple_of(BLOCK_BYTES);
         assert!(is_whole || end <= BLOCK_BYTES, "redb writes whole pages");

@@ -6,11 +6,10 @@
 //! to memory, so the first one continues to serve reads.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 
 use super::blocks::{BLOCK_BYTES, Blocks, numbers};
 
@@ -48,11 +47,11 @@ struct State {
 }
 
 impl StorageBackend for Census {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         let numbers = numbers(&(offset..offset + out.len() as u64));
 
@@ -70,16 +69,16 @@ impl StorageBackend for Census {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.state.lock().len = len;
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         assert!(offset.is_multiple_of(BLOCK_BYTES), "redb writes whole pages, or its whole header");
         let mut state = self.state.lock();
 

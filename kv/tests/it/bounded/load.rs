@@ -13,7 +13,7 @@ use kv::store::{Batch, Position, Store, StoreConfig, StoreError};
 use kv::wal::{self, Synced, Wal, WalError};
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 

@@ -31,7 +31,7 @@ use axum::{Json, Router};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! The clients of a random scenario, and their data: from one hot key to many keys in few slots,
 //! and from empty values to the limits of the API.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::seed::one_of;
 use testbed::spec::scenario::Scenario;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kv_core::{SLOT_COUNT, SlotRange};
 use kv_testbed::order::{AdminAction, Resharding};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use testbed::spec::scenario::{End, Fault, Group, Pick, ScheduledFault, Start, Target};
 use testbed::units::HumanDuration;

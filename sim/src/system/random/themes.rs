@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kv_core::SlotRange;
 use kv_testbed::order::{AdminAction, Resharding};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::spec::scenario::{
@@ -191,7 +191,7 @@ impl FaultDraw<'_> {
             let nodes =
                 if self.common.rng.random_ratio(3, 4) { receivers } else { self.members(source) };
             let count = self.common.rng.random_range(1..=nodes.len());
-            let node = Group(nodes.choose_multiple(self.common.rng, count).copied().collect());
+            let node = Group(nodes.sample(self.common.rng, count).copied().collect());
 
             let from = self.common.rng.random_range(SECOND_MS..at);
             let small_disks = Fault::Disk { node, fault: DiskFault::LowSpace };
@@ -246,7 +246,7 @@ impl FaultDraw<'_> {
         let mut lost = Vec::new();
         for shard in 0..self.shards {
             let members = self.members(shard);
-            lost.extend(members.choose_multiple(self.common.rng, (members.len() - 1) / 2));
+            lost.extend(members.sample(self.common.rng, (members.len() - 1) / 2));
         }
 
         let lost_at = self.common.rng.random_range(3 * SECOND_MS..self.latest_ms / 2);

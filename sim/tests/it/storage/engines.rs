@@ -17,7 +17,7 @@ use kv::fs::FileSystem;
 use kv_conformance::engine::contents;
 use kv_conformance::fs::{HookedFileSystem, Step};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use sim::disk::{DirtyPages, SimDisk};
 
 use super::disk;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv::wal::{Synced, Wal, WalConfig, WalError, open};
 use kv_core::{Entry, Epoch, LogEpochs, Offset, Operation, Version};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 use sim::disk::{DirtyPages, SimDisk};
 use tokio::sync::mpsc;
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use search::planner::Planner;
 use search::survey::Survey;

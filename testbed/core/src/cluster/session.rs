@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::{EventKind, Level};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::time::{sleep, timeout};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use checker::registry::Entry;
 use checker::{Guarantee, History, Operation, Value, Verdict, invariants};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use self::balances::{Bounds, no_invented_balance, truthful_refusals};

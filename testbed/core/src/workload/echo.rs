@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use checker::maelstrom::Promise;
 use checker::{Check as _, History, Invalid, ModelName, Verdict};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims, RunRecord};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{EventKind, ModelName, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use checker::registry::Entry;
 use checker::text::seconds;
 use checker::{Evidence, History, Operation, Value, Verdict};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Check, Checker, Claims, Recovery, RunRecord, calls_of, end_of};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use checker::ModelName;
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims};

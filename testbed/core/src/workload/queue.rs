@@ -13,7 +13,7 @@ use checker::registry::Entry;
 use checker::{
     Check as _, EventKind, Evidence, History, Invalid, Operation, Value, Verdict, invariants,
 };
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Check, Checker, Claims, Recovery, RunRecord, calls_of, end_of, node_of};

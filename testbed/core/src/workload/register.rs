@@ -7,7 +7,7 @@ use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::registry::Entry;
 use checker::{EventKind, Guarantee, History, Level, Operation, Value, Verdict, Version};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 

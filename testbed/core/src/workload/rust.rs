@@ -10,6 +10,7 @@ mod remote;
 use std::sync::Arc;
 
 use checker::{History, Verdict};
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use self::remote::Remote;
@@ -156,7 +157,9 @@ struct RustGenerator<W> {
 impl<W: Workload> Generator for RustGenerator<W> {
     fn next(&mut self, rng: &mut StdRng) -> Invocation {
         let client = self.client;
-        let mut lent = rng.clone();
+
+        // The workload's thread needs the stream by value, so another one stands in meanwhile.
+        let mut lent = std::mem::replace(rng, StdRng::from_seed([0; 32]));
         let (invocation, advanced) =
             self.workload.call(move |workload| (workload.next(client, &mut lent), lent));
 

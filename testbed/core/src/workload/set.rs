@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use checker::maelstrom::Promise;
 use checker::outcome::Data;
 use checker::{Check as _, EventKind, Invalid, ModelName, Value, Verdict, invariants};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims, RunRecord, with_kind};

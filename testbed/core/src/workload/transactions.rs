@@ -9,7 +9,7 @@ use checker::maelstrom::Promise;
 use checker::outcome::{self, Data};
 use checker::transactions::{ListAppend, RwRegister};
 use checker::{ModelName, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use checker::registry::Entry;
 use checker::{EventKind, Value};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::check::{Checker, Claims};

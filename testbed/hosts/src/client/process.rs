@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use checker::Value;
 use checker::text::printable;
 use clients::{Config, timed_out};
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::json;
 use testbed::cluster::Endpoint;
 use testbed::seed::stream;

@@ -1,12 +1,12 @@
 //! The data of a node: where it is, and its replacement.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use testbed::notice;
 use walkdir::WalkDir;
+use walkdir::os::unix::{FileTypeExt as _, MetadataExt as _};
 
 use super::confined::Dir;
 use crate::error::{Error, unusable};
@@ -38,7 +38,7 @@ impl Listing {
         let entries = WalkDir::new(root).follow_root_links(false).into_iter();
         let mut files = BTreeMap::new();
         for entry in entries.filter_entry(|entry| !is_skipped(entry.path())).flatten() {
-            let Ok(name) = entry.path().strip_prefix(root) else { continue };
+            let name = entry.relative_path();
             let Ok(file) = entry.metadata() else { continue };
 
             let is_empty = || fs::read_dir(entry.path()).is_ok_and(|mut dir| dir.next().is_none());

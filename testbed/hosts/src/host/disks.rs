@@ -16,7 +16,7 @@ use checker::NodeEvent;
 use checker::text::printable;
 use futures::future::select;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};

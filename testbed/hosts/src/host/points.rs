@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::calls::{Calls, SeenCall};
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint};

@@ -371,7 +371,7 @@ fn list(
     for entry in entries.filter_entry(|entry| !is_skipped(entry.path())) {
         let entry = entry?;
         bytes += entry.metadata()?.len();
-        paths.extend(entry.path().strip_prefix(dir).map(Path::to_owned));
+        paths.push(entry.relative_path().to_owned());
         if limit.is_some_and(|limit| paths.len() > limit.files || bytes > limit.bytes) {
             return Ok(None);
         }

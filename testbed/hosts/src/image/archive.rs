@@ -132,7 +132,7 @@ impl Archive {
 
         let layers = paths.into_iter().zip(diff_ids).map(|(path, diff_id)| Layer { path, diff_id });
         Ok(Content {
-            hash: format!("{:x}", Sha256::digest(&bytes)),
+            hash: hex::encode(Sha256::digest(&bytes)),
             config,
             health_test: serde_json::from_value(test).unwrap_or_default(),
             layers: layers.collect(),
@@ -182,7 +182,9 @@ impl Archive {
         match read {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(error.into()),
             Err(error) => Err(invalid(format!("its layer {name} cannot be unpacked: {error}"))),
-            Ok(_) if layer.diff_id == format!("sha256:{:x}", bytes.hash.finalize()) => Ok(()),
+            Ok(_) if layer.diff_id == format!("sha256:{}", hex::encode(bytes.hash.finalize())) => {
+                Ok(())
+            }
             Ok(_) => Err(invalid(format!("its layer {name} does not match its digest"))),
         }
     }

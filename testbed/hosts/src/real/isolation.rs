@@ -6,7 +6,6 @@ mod renames;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,6 +23,7 @@ use rustix::path::Arg as _;
 use rustix::process::geteuid;
 use testbed::cluster::Endpoint;
 use walkdir::WalkDir;
+use walkdir::os::unix::FileTypeExt as _;
 
 use crate::host::data::Listing;
 use crate::host::files::USER_VARIABLES;
@@ -183,7 +183,7 @@ impl Isolation {
         let mut dirs = Vec::new();
         for entry in WalkDir::new(&layer).into_iter().flatten() {
             if entry.file_type().is_dir() {
-                dirs.extend(entry.path().strip_prefix(&layer).map(|dir| Path::new("/").join(dir)));
+                dirs.push(Path::new("/").join(entry.relative_path()));
             }
         }
         dirs.retain(|dir| self.entrance.is_in_overlay(dir));

@@ -21,7 +21,7 @@ use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, send, socket};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::seed::stream;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use checker::NodeEvent;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::{
     Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,

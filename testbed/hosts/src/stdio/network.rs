@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::cluster::messages::Party;
 use testbed::seed::stream;
 use testbed::spec::scenario::Scenario;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
 use testbed::interrupt;
 use testbed::run::RunAside;

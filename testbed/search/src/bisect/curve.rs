@@ -173,7 +173,7 @@ fn normalized(weights: Weights) -> Weights {
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     use super::*;
     use testbed::seed::stream;

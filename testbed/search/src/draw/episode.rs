@@ -23,7 +23,7 @@ mod subject;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{End, Fault, FaultKind, Group, ScheduledFault, Target};
 use testbed::units::millis;

@@ -6,7 +6,7 @@ pub(super) mod timing;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::name::Name;

@@ -3,7 +3,7 @@
 //! Faults are drawn for a service as a whole. But it fails over only if some members are left, so
 //! most faults are narrowed to a few, and some move to the links between the members.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{Fault, Group, Part, PartId, Pick, Scenario, ScheduledFault, Target};

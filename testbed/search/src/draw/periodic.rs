@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::seed::stream;
 use testbed::spec::scenario::{

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::spec::scenario::{
     ConnectionFault, DiskFault, End, Fault, FaultKind, Group, PartId, Pick, Point, Scenario,

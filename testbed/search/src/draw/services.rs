@@ -3,7 +3,7 @@
 //! They are drawn like those of nodes, from what the service tolerates and from its own calls, and
 //! are then redirected to it.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::spec::scenario::{Fault, FaultKind, Group, Scenario, ScheduledFault, Target};
 

@@ -1,6 +1,6 @@
 //! The cluster and the workload of a seed.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::seed::one_of;

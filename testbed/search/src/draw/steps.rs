@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _};
 use testbed::seed::one_of;

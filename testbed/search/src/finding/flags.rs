@@ -88,7 +88,7 @@ fn with_directory(text: &str, name: &str) -> String {
     let replaced = |word: &str| {
         let below = Path::new(word).strip_prefix(&dir).ok()?;
         let rest = word.strip_prefix(dir.to_str()?)?;
-        (below != "" && Path::new(word).exists()).then(|| placeholder(name) + rest)
+        (!below.is_empty() && Path::new(word).exists()).then(|| placeholder(name) + rest)
     };
 
     // The whole text may be one path with spaces.

@@ -283,7 +283,7 @@ fn checked(manifest: Manifest) -> Result<Manifest, FindingError> {
 /// Refuses links, which could lead to the receiver's files, and all that a read may not finish.
 fn check_plain_files(dir: &Path) -> Result<(), FindingError> {
     for entry in walkdir::WalkDir::new(dir).min_depth(1).into_iter().flatten() {
-        let name = entry.path().strip_prefix(dir).unwrap_or(entry.path()).to_string_lossy();
+        let name = entry.relative_path().to_string_lossy();
         if !entry.file_type().is_file() && !entry.file_type().is_dir() {
             return Err(damaged(&name, "is no regular file"));
         }

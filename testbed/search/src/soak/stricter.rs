@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;

@@ -41,7 +41,7 @@ pub(super) fn check_links(run: &Path, name: &Path, file: &Metadata, known: u64) 
 
     let entries = WalkDir::new(run).follow_root_links(false).same_file_system(true).into_iter();
     let names = entries
-        .filter_map(|entry| entry.ok()?.metadata().ok())
+        .filter_map(|entry| entry.ok()?.path().symlink_metadata().ok())
         .filter(|other| FileId::of(other) == FileId::of(file));
 
     let links = file.nlink() as usize;

@@ -12,8 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rand::{Rng, RngExt as _};
 
 use super::change::{Cause, Change, Progress, SECTOR, pages, tears};
 use super::names::NameLog;

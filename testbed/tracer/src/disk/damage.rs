@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use walkdir::WalkDir;
 
@@ -39,7 +39,8 @@ impl Cache {
             .flatten()
             .filter_map(|entry| {
                 let name = entry.path().strip_prefix(root).ok()?.to_owned();
-                Some(DiskFile { name, metadata: entry.metadata().ok()?, kept_at: None })
+                let metadata = entry.path().symlink_metadata().ok()?;
+                Some(DiskFile { name, metadata, kept_at: None })
             })
             .collect()
     }

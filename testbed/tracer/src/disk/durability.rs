@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustix::fs::{FileType, fstat};
 
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile, Unfollowed};

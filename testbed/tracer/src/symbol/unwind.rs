@@ -98,7 +98,7 @@ impl Frame {
             _ => return None,
         };
         let saved = |register| {
-            let RegisterRule::Offset(offset) = rules.register(register) else { return None };
+            let RegisterRule::Offset(offset) = rules.register(register)? else { return None };
             sys::read::<u64>(thread, Ptr::new(rsp.checked_add_signed(offset)?)).ok()
         };
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use bytemuck::{Pod, Zeroable};
 use nix::errno::Errno;
 use nix::libc;
-use rand::Rng as _;
+use rand::RngExt as _;
 use syscalls::Sysno;
 
 pub(super) use self::process::{readlink, readlinkat};

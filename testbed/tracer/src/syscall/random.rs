@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use elf::ElfStream;
 use elf::endian::LittleEndian;
-use rand::RngCore as _;
+use rand::Rng as _;
 use rustix::fs::{FileType, Stat, makedev};
 
 use crate::abi::{Fd, IoVec, Ptr};

@@ -6,7 +6,7 @@ use std::iter;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_xoshiro::SplitMix64;
 
 use super::packet::{Body, MSS, Packet};

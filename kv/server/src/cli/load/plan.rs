@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::SeedableRng as _;
 use rand::distr::Distribution as _;
 use rand::rngs::StdRng;

@@ -11,7 +11,7 @@ use kv::error::Outcome;
 use kv::request::Reply;
 use kv_core::Level;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;

@@ -22,6 +22,7 @@ use kv_server::security::{
 };
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use time::OffsetDateTime;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 
 use super::ports::free_addresses;
 
@@ -192,4 +193,10 @@ pub(crate) async fn holds(client: &mut Client, key: &str) {
     let key = Bytes::from(key.to_owned());
     let read = client.get(key, Level::Lease).await.ok().unwrap();
     assert_eq!(read.value, Some(Bytes::from_static(b"precious")));
+}
+
+/// The cryptography of the tests' own TLS clients and servers.
+#[expect(deprecated, reason = "the nodes use ring, so it is compiled anyway")]
+pub(crate) fn crypto() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }

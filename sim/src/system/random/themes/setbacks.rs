@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::spec::scenario::{
     BitFlipTarget, DiskFault, Fault, Group, LinkConditions, MachineFault, Pick, ScheduledFault,
     Target,

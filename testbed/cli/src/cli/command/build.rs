@@ -12,7 +12,7 @@ use std::{env, io};
 
 use checker::text::quoted;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::error::Error;
 use testbed::notice;
 use testbed::paths::{Cache, relative};

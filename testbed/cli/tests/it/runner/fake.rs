@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use checker::node_events::{Configuration, ShardEvent, Transition};
 use checker::{EventKind, NodeEvent, NodeEventKind, Value, Version};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{self, Cluster, Endpoint, ResolvedFault, Roles, Unsupported};

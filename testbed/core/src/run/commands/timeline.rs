@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, select};
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{sleep, timeout};

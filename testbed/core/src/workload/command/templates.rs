@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use strum::IntoEnumIterator as _;
 
 use crate::problem::listed;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use checker::Value;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use serde_json::json;
 

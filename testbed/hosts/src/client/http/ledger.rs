@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::run::result::Failure;
 use testbed::seed::stream;
 use testbed::workload::protocol::{Key, Message};

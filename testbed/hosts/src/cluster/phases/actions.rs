@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use checker::text::quoted;
 use futures::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::cluster::{Cluster as _, Endpoint, ResolvedFault};
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::seed::stream;

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::spec::scenario::FaultKind::{
     self, Kill, Network, Partition, Pause, PowerLoss, SlowDisk,
 };

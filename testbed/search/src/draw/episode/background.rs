@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::spec::scenario::{Capability, Fault, FaultKind, LinkConditions, MachineFault, Target};
 
 use super::strike::Strike;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use testbed::name::Name;
 use testbed::spec::scenario::FaultKind::{self, Kill, Partition, Pause, PowerLoss, Restart, Stop};

@@ -1,6 +1,6 @@
 //! The fault that an episode is built for: its kind, its target, and its moment within a state.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use testbed::seed::{one_of, stream};

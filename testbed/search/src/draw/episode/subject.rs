@@ -1,6 +1,6 @@
 //! The hosts that an episode is about: what may happen to them, and what its faults call them.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use testbed::spec::scenario::{
     Action, Capability, Dimension, DiskFault, FaultKind, Pick, Scenario, Target,
 };

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use testbed::spec::scenario::{End, Fault, FaultKind, PartId, Pick, ScheduledFault, Start, Target};
 use testbed::spec::system::LEADER_OR_ANY;

@@ -74,7 +74,8 @@ impl Header {
         let mut rights = Vec::new();
         for Control { level, kind, data } in self.controls(call)? {
             if level == libc::SOL_SOCKET && kind == libc::SCM_RIGHTS {
-                rights.extend(data.chunks_exact(size_of::<Fd>()).map(pod_read_unaligned::<Fd>));
+                let (descriptors, _) = data.as_chunks::<{ size_of::<Fd>() }>();
+                rights.extend(descriptors.iter().map(|bytes| pod_read_unaligned::<Fd>(bytes)));
             }
         }
         Ok(rights)

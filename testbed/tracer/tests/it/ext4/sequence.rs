@@ -1,7 +1,7 @@
 //! Random sequences of file calls, as arguments of `tests/programs/file_calls.c`.
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 
 const PAGE: u64 = 4096;
