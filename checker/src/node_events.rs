@@ -325,6 +325,8 @@ impl<'de> Deserialize<'de> for NodeEventKind {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const HEADER: &str = r#"{"index":3,"time":5,"node":1,"incarnation":2,"sequence":9"#;
@@ -377,7 +379,7 @@ mod tests {
     fn known_kinds_are_strict_and_unknown_fields_tolerated() {
         let parse = |line: String| parse(line.as_bytes(), "events.jsonl");
         let more = parse(format!("{HEADER},\"event\":\"started\",\"mood\":1}}\n")).unwrap();
-        assert!(matches!(more[0].kind.node_event(), Some(Transition::Started)));
+        assert_matches!(more[0].kind.node_event(), Some(Transition::Started));
         let error = parse(format!("{HEADER},\"event\":\"synced\",\"shard\":0}}\n"))
             .unwrap_err()
             .to_string();

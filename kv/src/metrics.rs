@@ -281,10 +281,8 @@ fn register_replicas(registry: &mut Registry, status: &Status) {
 /// name in all lines.
 #[must_use]
 pub fn as_prometheus_text(metrics: &str) -> String {
-    let counters: BTreeSet<&str> = metrics
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
-        .collect();
+    let counters: BTreeSet<&str> =
+        metrics.lines().filter_map(|line| line.strip_circumfix("# TYPE ", " counter")).collect();
 
     let mut text = String::with_capacity(metrics.len());
     for line in metrics.lines() {

@@ -121,7 +121,7 @@ pub(crate) fn captured(command: &mut Command) -> anyhow::Result<String> {
     let output =
         command.stdin(Stdio::null()).output().with_context(|| format!("cannot start {shown}"))?;
 
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy_owned(output.stdout);
     if !output.status.success() {
         bail!("{shown} failed\n{}{stdout}", String::from_utf8_lossy(&output.stderr));
     }

@@ -95,7 +95,7 @@ pub(crate) fn run(command: &mut Command, input: &str, timeout: Duration) -> anyh
     let text = text.or_else(|| receiver.recv_timeout(10 * WATCH_INTERVAL).ok()).unwrap_or_default();
     // Bubblewrap reports a signal as a shell does.
     let code = status.code().filter(|code| !is_killed && *code <= 128);
-    Ok(Ended { code, text: String::from_utf8_lossy(&text).into_owned() })
+    Ok(Ended { code, text: String::from_utf8_lossy_owned(text) })
 }
 
 /// Reads a pipe to its end, and then sends its first [`OUTPUT_MAX`] bytes.

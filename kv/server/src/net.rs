@@ -35,7 +35,7 @@ pub fn is_address(text: &str) -> bool {
 
     let fits_name = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
     let fits_ipv6 = |letter: char| letter.is_ascii_hexdigit() || ":.%".contains(letter);
-    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    let is_host = match host.strip_circumfix('[', ']') {
         Some(ipv6) => !ipv6.is_empty() && ipv6.chars().all(fits_ipv6),
         None => !host.is_empty() && host.chars().all(fits_name),
     };

@@ -1,6 +1,7 @@
 //! The client over real loopback sockets, against mock nodes. Checks that it retries only what R19
 //! allows.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -126,7 +127,7 @@ async fn write_after_unanswered_write_finds_the_new_writer() {
     let mut client = Client::connect(vec![a], config(500)).await.unwrap();
 
     let outcome = client.delete(key()).await;
-    assert!(matches!(outcome, Outcome::Info(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Info(_));
 
     let outcome = client.delete(key()).await;
     assert_eq!(outcome.ok().unwrap().node, NodeId(2));
@@ -144,7 +145,7 @@ async fn redirect_loop_fails_after_moved_max() {
     let mut client = Client::connect(vec![a], patient).await.unwrap();
 
     let outcome = client.delete(key()).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::RedirectLoop { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::RedirectLoop { .. }));
     assert_eq!(at_a.arrived_count() + at_b.arrived_count(), 6);
 }
 
@@ -159,10 +160,7 @@ async fn unready_writer_is_retried_until_the_deadline() {
     let began = Instant::now();
     let outcome = client.delete(key()).await;
 
-    assert!(
-        matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::NotReady))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::NotReady)));
     assert!(node.arrived_count() > 1, "it was asked once only");
     assert!(node.arrived_count() < 20, "it did not back off");
     assert!(began.elapsed() >= Duration::from_millis(350));
@@ -210,7 +208,7 @@ async fn without_a_writer_the_write_fails_and_was_never_sent() {
     let mut client = Client::connect(vec![address], config(200)).await.unwrap();
 
     let outcome = client.delete(key()).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::NoWriter { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::NoWriter { .. }));
     assert_eq!(node.arrived_count(), 0);
 }
 
@@ -244,10 +242,7 @@ async fn unreachable_nodes_are_named_in_the_error() {
 
     let mut client = Client::new(vec![unused.clone()], config(200));
     let outcome = client.delete(key()).await;
-    assert!(
-        matches!(&outcome, Outcome::Fail(ClientError::Unreachable { tried }) if tried == &[unused]),
-        "{outcome:?}"
-    );
+    assert_matches!(&outcome, Outcome::Fail(ClientError::Unreachable { tried }) if tried == &[unused]);
 }
 
 /// Regression test: a node in a container answered, and sent the client to a host name that only
@@ -300,7 +295,7 @@ async fn a_write_over_a_connection_that_breaks_is_info_and_is_not_repeated() {
     let mut client = Client::connect(vec![map_server], config(2000)).await.unwrap();
 
     let outcome = client.set(key(), Bytes::from_static(b"precious")).await;
-    assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Info(Indeterminate::Broken { .. }));
     assert_eq!(sent_count.load(Ordering::SeqCst), 1);
     assert_eq!(other.arrived_count(), 0);
 }
@@ -331,7 +326,7 @@ async fn a_write_that_is_not_answered_is_info_and_is_not_repeated() {
     let mut client = Client::connect(vec![address], config(400)).await.unwrap();
 
     let outcome = client.delete(key()).await;
-    assert!(matches!(outcome, Outcome::Info(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Info(_));
     assert_eq!(node.arrived_count(), 1);
 }
 
@@ -350,7 +345,7 @@ async fn a_write_whose_server_stops_under_it_is_info_and_is_not_repeated() {
         drop(server);
     };
     let (outcome, ()) = tokio::join!(client.delete(key()), stop);
-    assert!(matches!(outcome, Outcome::Info(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Info(_));
     assert_eq!(arrived.lock().unwrap().len(), 1);
     drop(cluster);
 }
@@ -367,13 +362,10 @@ async fn an_unknown_write_is_info_and_a_rolled_back_one_fails() {
     let mut client = Client::connect(vec![address], config(2000)).await.unwrap();
 
     let first = client.delete(key()).await;
-    assert!(matches!(first, Outcome::Info(Indeterminate::Undecided)), "{first:?}");
+    assert_matches!(first, Outcome::Info(Indeterminate::Undecided));
 
     let second = client.delete(key()).await;
-    assert!(
-        matches!(second, Outcome::Fail(ClientError::Refused(Refusal::RolledBack))),
-        "{second:?}"
-    );
+    assert_matches!(second, Outcome::Fail(ClientError::Refused(Refusal::RolledBack)));
     assert_eq!(node.arrived_count(), 2);
 }
 
@@ -438,9 +430,9 @@ async fn a_chosen_replica_is_the_only_one_asked() {
 async fn a_request_beyond_the_limits_fails_before_it_is_sent() {
     let mut client = Client::new(vec![free_address()], config(10_000));
     let outcome = client.set(Bytes::new(), Bytes::new()).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::Limits(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::Limits(_)));
     let outcome = client.get(Bytes::from(vec![0; 5000]), Level::Lease).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::Limits(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::Limits(_)));
 }
 
 /// The node refuses a session token with an epoch beyond the limit.
@@ -453,7 +445,7 @@ async fn request_that_the_node_rejects_is_not_repeated() {
 
     client.resume(ShardId(0), version(u64::MAX, 1));
     let outcome = client.get(key(), Level::Replica).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::Rejected(_))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::Rejected(_)));
     let fetched = node.status_count.load(Ordering::SeqCst);
     assert_eq!(fetched, 1, "a retry would fetch the cluster map again");
 }

@@ -304,7 +304,7 @@ fn encode(tree: &Tree) -> Vec<u8> {
 fn decode(bytes: &[u8]) -> Option<Tree> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (checksum, rest) = text.split_at_checked(CHECKSUM_LEN)?;
-    let json = rest.strip_prefix('\n')?.strip_suffix('\n')?;
+    let json = rest.strip_circumfix('\n', '\n')?;
 
     let expected = u32::from_str_radix(checksum, 16).ok()?;
     if crc32fast::hash(json.as_bytes()) != expected {

@@ -1,7 +1,6 @@
 //! Conditional writes (R37): the driver gives the replica the data that it compares with.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use bytes::Bytes;
 use kv_core::limits::BATCH_BYTES_MAX;
@@ -33,7 +32,7 @@ impl Driver {
             .into_iter()
             .map(|(request, write)| (request, write, condition(&request).cloned()))
             .collect();
-        let stored = |key: &Bytes| Ok::<_, Infallible>(self.versioned(rows[key].clone()));
+        let stored = |key: &Bytes| Ok::<_, !>(self.versioned(rows[key].clone()));
         let Ok(inputs) = self.replica.compare(self.cluster_id(), writes, &uncommitted, stored);
 
         // A failed condition becomes a read, so the replica must know whether the lease holds.

@@ -1,5 +1,6 @@
 //! The server over real loopback sockets, in front of a mock node.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ async fn a_bad_request_on_a_stream_is_refused_alone() {
     };
     assert_eq!(rejected(7), "the key has 0 bytes; allowed: 1 to 4096");
     assert_eq!(rejected(9), "the field `request` is missing or unknown");
-    assert!(matches!(by_number[&8], proto::pipeline_reply::Reply::Write(_)));
+    assert_matches!(by_number[&8], proto::pipeline_reply::Reply::Write(_));
     assert_eq!((by_number.len(), node.arrived_count()), (3, 1));
 }
 
@@ -143,7 +144,7 @@ async fn write_beyond_the_limit_is_refused_at_once() {
 
     assert_eq!(first, Outcome::Info(()));
     assert_eq!(second, Outcome::Fail(Refusal::Busy));
-    assert!(matches!(requests.recv().await, Some(DriverRequest::Request(..))));
+    assert_matches!(requests.recv().await, Some(DriverRequest::Request(..)));
     assert!(requests.try_recv().is_err(), "the refused write was queued");
 }
 
@@ -161,7 +162,7 @@ async fn a_kill_is_answered_before_the_node_ends() {
     let mut node = always_written(&address, true).await;
     let answered = client(&address).await.kill(proto::KillRequest {}).await;
     assert_eq!(answered.unwrap().into_inner().node, 1);
-    assert!(matches!(node.server.ended().await, ServerEnd::Killed));
+    assert_matches!(node.server.ended().await, ServerEnd::Killed);
 }
 
 #[tokio::test]
@@ -174,7 +175,7 @@ async fn a_port_in_use_is_named() {
 
     let second = serve(&address, handle, Arc::new(|_, _| {}), false, &PlainServer).await;
     let error = second.err().unwrap();
-    assert!(matches!(error, ServerError::InUse { .. }), "{error:?}");
+    assert_matches!(error, ServerError::InUse { .. });
     assert!(error.to_string().contains(&address));
 }
 
@@ -184,7 +185,7 @@ async fn invalid_address_is_named_in_the_error() {
     let (_cluster, known) = watch::channel(ClusterMap::default());
     let handle = NodeHandle::new(NodeId(2), to_driver, known);
     let server = serve("nonsense", handle, Arc::new(|_, _| {}), false, &PlainServer).await;
-    assert!(matches!(server, Err(ServerError::Address { .. })));
+    assert_matches!(server, Err(ServerError::Address { .. }));
 }
 
 #[tokio::test]

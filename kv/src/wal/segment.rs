@@ -326,6 +326,8 @@ pub(super) fn sequence_of(file: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use kv_core::LogEpochs;
 
     use super::*;
@@ -422,7 +424,7 @@ mod tests {
 
             let error = refusal(&dir);
             let is_named = |named: u8| named == version;
-            assert!(matches!(error, WalError::Version { version, .. } if is_named(version)));
+            assert_matches!(error, WalError::Version { version, .. } if is_named(version));
         }
     }
 
@@ -483,6 +485,6 @@ mod tests {
         // A header with more runs than the file has causes no allocation.
         let file = dir.open("wal/0000000001").unwrap();
         file.set_len(1000).unwrap();
-        assert!(matches!(refusal(&dir), WalError::Header { .. }));
+        assert_matches!(refusal(&dir), WalError::Header { .. });
     }
 }

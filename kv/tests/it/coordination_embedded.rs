@@ -1,6 +1,7 @@
 //! The embedded coordination service passes the conformance suite. Changes for which it has replied
 //! survive a crash.
 
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -117,6 +118,6 @@ async fn a_damaged_file_is_refused_by_name() {
     let middle = file.len().unwrap() / 2;
     file.write_at(middle, b"#").unwrap();
     let refused = Embedded::open(TIMEOUT, Arc::new(dir)).err().unwrap();
-    assert!(matches!(refused, OpenError::Damaged { .. }));
+    assert_matches!(refused, OpenError::Damaged { .. });
     assert!(refused.to_string().contains("coordination.json in a recorded directory"));
 }

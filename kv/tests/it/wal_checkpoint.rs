@@ -1,6 +1,7 @@
 //! The log and the engine's checkpoint: removal of files that a checkpoint covers, continuation
 //! after a snapshot, and detection of entries that are missing between the two.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::executor::block_on;
@@ -174,7 +175,7 @@ fn log_continues_after_an_installed_snapshot() {
     assert_eq!(offsets(&log, Offset(101)), [101]);
     // With another engine, the entries before the log's first one are missing.
     let error = start(&dir, &names(1, 8)).map(|_| ()).unwrap_err();
-    assert!(matches!(error, WalError::MissingEntries { from: Offset(9), upto: Offset(100) }));
+    assert_matches!(error, WalError::MissingEntries { from: Offset(9), upto: Offset(100) });
 }
 
 /// Simulates a crash between the installation of a snapshot and the restart of the log.

@@ -8,7 +8,6 @@
 mod directed;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -171,7 +170,7 @@ impl CoordinationService {
     ///
     /// # Errors
     /// If the address cannot be bound, or the simulated endpoint fails.
-    pub async fn serve(&self, address: SocketAddr) -> io::Result<Infallible> {
+    pub async fn serve(&self, address: SocketAddr) -> io::Result<!> {
         let endpoint = Endpoint::bind(address).await?;
         self.state().begin();
 

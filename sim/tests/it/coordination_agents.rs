@@ -3,6 +3,7 @@
 //! Method: real agents run on simulated nodes with drifting clocks, over the simulated service,
 //! while links are cut and messages lost.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -344,7 +345,7 @@ fn a_lock_has_one_holder_and_passes_on_when_that_is_cut_off() {
             let mut answers = heard.iter().filter(|event| matches!(event, AgentEvent::Lock(_)));
             match answers.next() {
                 Some(answer) => {
-                    assert!(matches!(answer, AgentEvent::Lock(true)));
+                    assert_matches!(answer, AgentEvent::Lock(true));
                     holders.push(index);
                 }
                 None => agent.handle.command(Command::Unlock),

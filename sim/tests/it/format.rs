@@ -1,6 +1,7 @@
 //! The scenario format. Each error is one line that names the file, the line and the allowed
 //! values. Valid scenarios are the same after they are written and parsed again.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use kv::engine::EngineKind;
@@ -490,13 +491,13 @@ fn every_field_is_read() {
         assert!(disks.contains(&fault), "{fault:?}");
     }
 
-    assert!(matches!(scenario.faults[28].fault, Fault::Machine(_, MachineFault::Suspend)));
-    assert!(matches!(scenario.faults[0].start, Start::At(_)));
-    assert!(matches!(scenario.faults[1].end, End::WithTheWorkload));
-    assert!(matches!(
+    assert_matches!(scenario.faults[28].fault, Fault::Machine(_, MachineFault::Suspend));
+    assert_matches!(scenario.faults[0].start, Start::At(_));
+    assert_matches!(scenario.faults[1].end, End::WithTheWorkload);
+    assert_matches!(
         &scenario.faults[2].fault,
         Fault::Split(groups) if groups.len() == 3
-    ));
+    );
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! marked, the disk is recorded, or the node registers. Then the writer is stopped, and the other
 //! members must not elect a writer without it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,7 @@ async fn replace_disk(operations: u64) -> bool {
                 // One slow sync of the only other member is enough for a rollback.
                 written = client.set(key, Bytes::from(value)).await;
             }
-            assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
+            assert_matches!(written, Outcome::Ok(_));
             client
         }
     };

@@ -91,7 +91,7 @@ impl FromStr for Offset {
 
     fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
         let sign = if text.starts_with('-') { -1 } else { 1 };
-        match humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)) {
+        match humantime::parse_duration(text.trim_prefix(['-', '+'])) {
             Ok(time) if time <= TEN_YEARS => {
                 Ok(Self { nanos: sign * nanoseconds(time).cast_signed() })
             }

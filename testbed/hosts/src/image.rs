@@ -106,7 +106,7 @@ impl Image {
     ) -> Result<Account, ImageError> {
         let read = |name: &str| {
             let file = self.on_host(name.as_ref()).and_then(|path| fs::read(path).ok());
-            String::from_utf8_lossy(&file.unwrap_or_default()).into_owned()
+            String::from_utf8_lossy_owned(file.unwrap_or_default())
         };
         let written = user.or(self.config.user().as_deref()).filter(|user| !user.is_empty());
         Account::find(&read("/etc/passwd"), &read("/etc/group"), written.unwrap_or("0"), more)

@@ -292,7 +292,7 @@ impl Status {
         if let Ok(file) = File::open(format!("/proc/{thread}/status")) {
             let _ = file.take(u64::MAX).read_to_end(&mut bytes);
         }
-        Self(String::from_utf8_lossy(&bytes).into_owned())
+        Self(String::from_utf8_lossy_owned(bytes))
     }
 
     /// The last word of a field.

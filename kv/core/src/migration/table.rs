@@ -174,6 +174,8 @@ impl LogSlots {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn range(start: u16, end: u16) -> SlotRange {
@@ -195,7 +197,7 @@ mod tests {
         let version = Version::new(Epoch(3), Offset(7));
         slots.append(version, &entry(range(0, 512), SlotChange::Freeze));
         let last = Slot::new(511).unwrap();
-        assert!(matches!(slots.whole().get(last), Some(SlotState::Frozen { .. })));
+        assert_matches!(slots.whole().get(last), Some(SlotState::Frozen { .. }));
         assert_eq!(slots.whole().get(Slot::new(512).unwrap()), None);
         assert_eq!(slots.committed().get(last), None);
         let mut committed = slots.clone();

@@ -216,7 +216,7 @@ struct Cluster {
 
 /// Parses a shard ID, with or without the prefix `s`.
 fn shard_id(text: &str) -> Result<ShardId, &'static str> {
-    let number = text.strip_prefix('s').unwrap_or(text).parse();
+    let number = text.trim_prefix('s').parse();
     number.map(ShardId).map_err(|_| "expected a shard ID, such as 1 or s1")
 }
 

@@ -195,7 +195,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
 
 /// Parses a node ID, with or without the prefix `n`.
 pub(super) fn node_id(text: &str) -> Result<NodeId, &'static str> {
-    let number = text.strip_prefix('n').unwrap_or(text);
+    let number = text.trim_prefix('n');
     match number.parse() {
         Ok(id @ 1..) => Ok(NodeId(id)),
         _ => Err("expected a node ID of 1 or more, such as 3 or n3"),

@@ -190,7 +190,7 @@ fn condition_of(
 fn etags(headers: &HeaderMap, name: &HeaderName) -> Result<Vec<Option<Etag>>, BadRequest> {
     let parse = |text: &[u8]| {
         let text = String::from_utf8_lossy(text.trim_ascii());
-        let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let quoted = text.strip_circumfix('"', '"');
         let why = match quoted.map(str::parse) {
             _ if text == "*" => return Ok(None),
             Some(Ok(etag)) => return Ok(Some(etag)),

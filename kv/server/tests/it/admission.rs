@@ -1,6 +1,7 @@
 //! Admission control against callers that use more than their share. Each of these attacks once
 //! succeeded.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -428,7 +429,7 @@ async fn token_is_not_sent_in_plain_text() {
 
     let mut client = Client::new(vec!["192.0.2.1:7001".to_owned()], options);
     let outcome = client.set("a".into(), "b".into()).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::PlainToken { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::PlainToken { .. }));
 }
 
 /// A request that the node did not accept has not taken effect, so the client may retry it.

@@ -1,6 +1,7 @@
 //! Real nodes on real disks that lack entries which the others have removed from their logs. They
 //! catch up by a snapshot, or by a repair from another member.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -280,7 +281,7 @@ async fn accepted_loss_restores_writes_and_the_abandoned_disk_starts_over() {
     shard.start_node(dead).await.unwrap();
     let stopped = shard.nodes[dead].as_mut().unwrap().stopped();
     let stopped = tokio::time::timeout(Duration::from_secs(10), stopped).await;
-    assert!(matches!(stopped, Ok(NodeError::Abandoned)), "{stopped:?}");
+    assert_matches!(stopped, Ok(NodeError::Abandoned));
 
     shard.stop_node(dead).await;
     shard.start_node(dead).await.unwrap();

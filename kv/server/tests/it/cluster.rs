@@ -1,5 +1,6 @@
 //! A whole cluster in one process on real sockets: writes, reads, and a failover.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
     for number in 0..40_u32 {
         let (key, value) = (Bytes::from(format!("key-{number}")), Bytes::from(number.to_string()));
         let written = client.set(key, value).await;
-        assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
+        assert_matches!(written, Outcome::Ok(_));
     }
 
     let writer = client.cluster().shards[&ShardId(0)].writer.unwrap();
@@ -48,7 +49,7 @@ async fn a_cluster_serves_and_survives_the_loss_of_a_writer() {
         }
 
         let deleted = client.delete(key.clone()).await;
-        assert!(matches!(deleted, Outcome::Ok(_)), "{deleted:?}");
+        assert_matches!(deleted, Outcome::Ok(_));
         let read = client.get(key, Level::Lease).await.ok().unwrap();
         assert_eq!(read.value, None);
     }
@@ -83,9 +84,9 @@ async fn lease_read_without_replicas(lease_reads: bool) -> Outcome<kv::request::
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_read_without_lease_reads_needs_a_quorum() {
     let read = lease_read_without_replicas(true).await;
-    assert!(matches!(read, Outcome::Ok(_)), "{read:?}");
+    assert_matches!(read, Outcome::Ok(_));
     let read = lease_read_without_replicas(false).await;
-    assert!(matches!(read, Outcome::Fail(_)), "{read:?}");
+    assert_matches!(read, Outcome::Fail(_));
 }
 
 /// Regression: the client reported an election in progress, and would have waited for it forever.

@@ -2,6 +2,7 @@
 //!
 //! Each node has a small file system of its own. Clients fill it, delete, and write again.
 
+use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -84,7 +85,7 @@ impl Load {
         });
         let mut outcomes = deletes.buffer_unordered(CONCURRENT_DELETES);
         while let Some(outcome) = outcomes.next().await {
-            assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+            assert_matches!(outcome, Outcome::Ok(_));
         }
     }
 
@@ -105,9 +106,7 @@ impl Load {
         self.fill(capacity * 3 / 4).await;
         for key in &self.keys {
             let read = self.client.get(key.clone(), Level::Lease).await;
-            assert!(
-                matches!(read, Outcome::Ok(Reply { value: Some(value), .. }) if value == self.value)
-            );
+            assert_matches!(read, Outcome::Ok(Reply { value: Some(value), .. }) if value == self.value);
         }
 
         let refilled = self.keys.len();

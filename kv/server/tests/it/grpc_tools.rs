@@ -1,5 +1,6 @@
 //! Compatibility with gRPC's own tools: the health service, reflection, and generated clients.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use kv::client::{Client, ClientConfig};
@@ -143,7 +144,7 @@ async fn forwarding_gives_no_permissions_and_skips_direct_calls() {
     let mut known = connect("client").await;
     assert_eq!(known.set(set()).await.unwrap().into_inner().node, writer.0);
     let redirected = known.set(direct(set())).await.unwrap().into_inner().result;
-    assert!(matches!(redirected, Some(write_reply::Result::Refusal(_))), "{redirected:?}");
+    assert_matches!(redirected, Some(write_reply::Result::Refusal(_)));
 
     let forbidden = known.placement(PlacementRequest {}).await.unwrap_err();
     assert_eq!(forbidden.code(), Code::PermissionDenied);

@@ -1,5 +1,6 @@
 //! A node steps down during a graceful shutdown, and no client's request fails.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -69,7 +70,7 @@ async fn work(mut client: Client, number: usize, is_over: Arc<AtomicBool>) -> (u
         let begun = Instant::now();
         let value = Bytes::from(count.to_string());
         let written = client.set(key.clone(), value.clone()).await;
-        assert!(matches!(written, Outcome::Ok(_)), "{written:?}");
+        assert_matches!(written, Outcome::Ok(_));
         let read = client.get(key.clone(), Level::Lease).await;
         let Outcome::Ok(read) = read else { panic!("{read:?}") };
         assert_eq!(read.value, Some(value));

@@ -1,6 +1,7 @@
 //! Unauthenticated callers that send garbage, nothing, large messages or many connections. The node
 //! keeps serving within bounded memory, and loses no data.
 
+use std::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -118,7 +119,7 @@ async fn tls_port_closes_plain_text_and_garbage_connections() {
 
     let mut plain = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = plain.delete(Bytes::from_static(b"kept")).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::Unreachable { .. })), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::Unreachable { .. }));
 
     let address = nodes[0].address.clone();
     let strangers = tokio::task::spawn_blocking(move || {
@@ -197,7 +198,7 @@ async fn further_client_is_busy_until_another_one_has_gone() {
 
     let mut further = client(&nodes, Credentials::default(), Duration::from_millis(500));
     let outcome = further.set("a".into(), "b".into()).await;
-    assert!(matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy))), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Fail(ClientError::Refused(Refusal::Busy)));
     assert!(nodes[0].count(AdmissionResult::LimitReached) > 0);
     holds(&mut good, "kept").await;
 
@@ -357,12 +358,12 @@ async fn overloaded_node_replies_busy_and_recovers() {
     }
     for held in held {
         let result = held.await.unwrap();
-        assert!(matches!(result, Some(proto::write_reply::Result::Written(_))), "{result:?}");
+        assert_matches!(result, Some(proto::write_reply::Result::Written(_)));
     }
 
     let again = set(&client);
     let Some(DriverRequest::Request(_, _, reply)) = asked.recv().await else { panic!("a request") };
     reply.send(written());
     let again = again.await.unwrap();
-    assert!(matches!(again, Some(proto::write_reply::Result::Written(_))), "{again:?}");
+    assert_matches!(again, Some(proto::write_reply::Result::Written(_)));
 }

@@ -1,5 +1,6 @@
 //! The metrics of a node match the operations that it performed.
 
+use std::assert_matches;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -43,7 +44,7 @@ async fn the_writer_counts_its_requests_its_phases_and_its_replicas() {
         };
         writer = Some(written.node);
         let read = client.get(key, Level::Quorum).await;
-        assert!(matches!(read, Outcome::Ok(_)), "{read:?}");
+        assert_matches!(read, Outcome::Ok(_));
     }
 
     let writer = writer.unwrap();

@@ -1,5 +1,6 @@
 //! Real nodes behind links that are slow or cut (R43, R45 to R47).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,7 +86,7 @@ async fn light_client_is_not_refused_beside_a_heavy_one() {
     let light = async {
         for _ in 0..15 {
             let outcome = write(2, 100).await;
-            assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+            assert_matches!(outcome, Outcome::Ok(_));
         }
     };
 

@@ -139,7 +139,7 @@ impl Site {
 }
 
 fn printed(output: &Output) -> String {
-    String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+    String::from_utf8_lossy_owned([&output.stdout[..], &output.stderr].concat())
 }
 
 #[track_caller]

@@ -1,6 +1,7 @@
 //! Writes that arrive during a sync of the log: they wait for its end, and then share one sync. A
 //! write that is still waiting at its deadline has not taken effect, and never will.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -95,7 +96,7 @@ async fn writes_that_come_during_a_sync_share_the_next_one() {
     let (answers, ()) = tokio::join!(writes, opened);
 
     for answer in answers {
-        assert!(matches!(answer, Outcome::Ok(_)), "{answer:?}");
+        assert_matches!(answer, Outcome::Ok(_));
     }
     let syncs = barrier.begun.load(Ordering::SeqCst) - before;
     assert!(syncs <= 2, "the first one's, and one for all others: {syncs}");
@@ -117,7 +118,7 @@ async fn a_write_that_never_reached_the_log_in_time_has_not_happened() {
     assert_eq!(held, Outcome::Fail(Refusal::NotReady));
 
     barrier.is_open.send_replace(true);
-    assert!(matches!(set(handle, 3, LONG).await, Outcome::Ok(_)));
+    assert_matches!(set(handle, 3, LONG).await, Outcome::Ok(_));
     assert!(is_there(handle, 1).await);
     assert!(!is_there(handle, 2).await);
 }

@@ -4,6 +4,7 @@
 //! disconnected, or one of three is down. The tests check both sides. Each starts its own servers,
 //! and a proxy where a link is to be cut.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,7 +62,7 @@ async fn next_state(session: &dyn Session) -> SessionEvent {
 /// Waits until a znode is gone. Reads again only after a watch has fired.
 async fn gone(session: &dyn Session, path: &str) {
     while session.read(path).await.unwrap().is_some() {
-        assert!(matches!(next(session).await, SessionEvent::Changed { .. }));
+        assert_matches!(next(session).await, SessionEvent::Changed { .. });
     }
 }
 

@@ -1,6 +1,8 @@
 //! Many clients over one stream: each gets its own reply. If the stream breaks, the outcome of all
 //! pending requests is unknown.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 
 use super::*;
@@ -46,7 +48,7 @@ async fn unanswered_request_is_info_and_blocks_no_other() {
     let mut other = silent.new_session(1);
 
     let (unanswered, answered) = tokio::join!(silent.delete(key()), other.delete("7".into()));
-    assert!(matches!(unanswered, Outcome::Info(_)), "{unanswered:?}");
+    assert_matches!(unanswered, Outcome::Info(_));
     assert_eq!(answered.ok().unwrap().token, version(1, 7));
     assert_eq!(node.arrived_count(), 2, "neither is repeated");
 }
@@ -70,7 +72,7 @@ async fn writes_whose_server_stops_under_them_are_info_and_are_not_repeated() {
     let (first, second, ()) = tokio::join!(one.delete(key()), two.delete(key()), stop);
 
     for outcome in [first, second] {
-        assert!(matches!(outcome, Outcome::Info(Indeterminate::Broken { .. })), "{outcome:?}");
+        assert_matches!(outcome, Outcome::Info(Indeterminate::Broken { .. }));
     }
     assert_eq!(arrived.lock().unwrap().len(), 2);
     drop(cluster);

@@ -1,7 +1,5 @@
 //! Compare-and-sets (R37), as the driver passes them to the replica.
 
-use std::convert::Infallible;
-
 use kv_core::{Condition, Etag, Input, Offset, RequestId};
 
 use super::Transition;
@@ -26,7 +24,7 @@ impl Transition<'_> {
             if expected == 0 { Condition::Absent } else { Condition::Value(text(expected)) };
         let writes = vec![(request, set(value), Some(condition))];
         let uncommitted = range(&log, applied, end);
-        let stored = |_: &_| Ok::<_, Infallible>(stored.clone());
+        let stored = |_: &_| Ok::<_, !>(stored.clone());
         let Ok(inputs) = self.member.replica.compare(0, writes, &uncommitted, stored);
 
         // A compare-and-set whose condition fails becomes a read.

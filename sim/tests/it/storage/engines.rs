@@ -6,6 +6,7 @@
 //! Method: random batches; a disk fault at a random step, including between two steps of one write;
 //! a restart; many repetitions.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -102,7 +103,7 @@ impl Fixture {
 
             if engine.write(changes).is_err() {
                 let again = engine.write(Vec::new());
-                assert!(matches!(again, Err(EngineError::Poisoned { .. })));
+                assert_matches!(again, Err(EngineError::Poisoned { .. }));
                 self.other = Some(next);
                 return false;
             }

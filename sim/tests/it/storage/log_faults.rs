@@ -1,5 +1,7 @@
 //! The log on a disk that fails: it stops with an error, and never returns data that may be wrong.
 
+use std::assert_matches;
+
 use kv::fs::FsError;
 use kv::wal::WalError;
 use rand::SeedableRng;
@@ -173,10 +175,7 @@ fn truncated_segment_is_detected_from_the_next_one() {
 
     let error = Incarnation::begin(&disk).err();
     let is_named = |file: &String, byte: &u64| *file == first && *byte == 80;
-    assert!(
-        matches!(&error, Some(WalError::Damaged { file, byte, .. }) if is_named(file, byte)),
-        "{error:?}"
-    );
+    assert_matches!(&error, Some(WalError::Damaged { file, byte, .. }) if is_named(file, byte));
 }
 
 /// The planted bug is effective: on a disk that ignores syncs, data that was reported as synced is

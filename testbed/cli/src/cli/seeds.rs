@@ -73,7 +73,7 @@ impl FromStr for Seeds {
 
     fn from_str(text: &str) -> Result<Self, ParseSeedsError> {
         let (first, last) = text.split_once("..").ok_or(ParseSeedsError::Syntax)?;
-        let last = last.strip_prefix('=').unwrap_or(last);
+        let last = last.trim_prefix('=');
         let number = |text: &str| text.trim().parse::<u64>().map_err(|_| ParseSeedsError::Syntax);
         let first = number(first)?;
         let last = number(last)?;
@@ -102,6 +102,8 @@ impl Seeds {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn seeds(text: &str) -> Result<Vec<u64>, ParseSeedsError> {
@@ -137,6 +139,6 @@ mod tests {
             assert_eq!(seeds(text), Err(ParseSeedsError::Syntax), "{text}");
         }
         assert_eq!(seeds("3..1"), Err(ParseSeedsError::Empty { first: 3, last: 1 }));
-        assert!(matches!(seeds("0..18446744073709551615"), Err(ParseSeedsError::TooMany { .. })));
+        assert_matches!(seeds("0..18446744073709551615"), Err(ParseSeedsError::TooMany { .. }));
     }
 }

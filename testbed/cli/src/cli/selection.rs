@@ -2,7 +2,6 @@
 
 pub(super) mod here;
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -96,7 +95,7 @@ pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {
 
 /// Reads the name of a fault. The spellings of Maelstrom and of version 0.4 work, too.
 #[expect(clippy::unnecessary_wraps, reason = "clap needs a Result")]
-pub(super) fn fault_name(text: &str) -> Result<String, Infallible> {
+pub(super) fn fault_name(text: &str) -> Result<String, !> {
     Ok(PeriodicFault::from_str(text, false).map_or_else(|_| text.to_owned(), PeriodicFault::name))
 }
 

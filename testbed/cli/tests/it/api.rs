@@ -1,5 +1,6 @@
 //! `Test`: only a pass is `Ok`.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::ops::RangeInclusive;
@@ -90,7 +91,7 @@ fn test_without_a_run_is_an_error() {
         Test::findings(empty.path()),
         Test::findings("missing"),
     ] {
-        assert!(matches!(test.check(), Err(TestError::NotRun(_))));
+        assert_matches!(test.check(), Err(TestError::NotRun(_)));
     }
 }
 
@@ -108,16 +109,16 @@ fn reasons_not_to_run_have_types() {
         other => panic!("{other}"),
     };
 
-    assert!(matches!(error(system("")), Error::NoClient { .. }));
-    assert!(matches!(error(system("").command("true", &[])), Error::NotStarted { .. }));
+    assert_matches!(error(system("")), Error::NoClient { .. });
+    assert_matches!(error(system("").command("true", &[])), Error::NotStarted { .. });
 
     let missing = system("install = { version = 'absent', hint = 'run make' }");
-    assert!(matches!(error(missing.command("true", &[])), Error::NotInstalled { .. }));
+    assert_matches!(error(missing.command("true", &[])), Error::NotInstalled { .. });
 
     site.write("x.toml", SCENARIO);
     let has_socket =
         Test::node("bash", &["-c", ": > /dev/tcp/127.0.0.1/80"]).scenario(site.path("x.toml"));
-    assert!(matches!(error(has_socket), Error::NeedsRealTime { .. }));
+    assert_matches!(error(has_socket), Error::NeedsRealTime { .. });
 }
 
 /// Logs the first operation of each run to a file, which the first run opens.

@@ -166,7 +166,7 @@ impl Suite {
 /// The content of all files in a directory and below it.
 fn all_text(dir: &Path) -> String {
     let text = |path: &Path| match fs::read(path) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        Ok(bytes) => String::from_utf8_lossy_owned(bytes),
         Err(_) => all_text(path),
     };
     fs::read_dir(dir).unwrap().map(|entry| text(&entry.unwrap().path())).collect()

@@ -33,7 +33,7 @@ impl Driver for Mysql {
     async fn query(&mut self, statement: &str) -> Result<Rows, SqlError> {
         // The text protocol has only bytes and NULL.
         let text = |column: Value| match column {
-            Value::Bytes(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
+            Value::Bytes(bytes) => Some(String::from_utf8_lossy_owned(bytes)),
             _ => None,
         };
         let rows: Vec<Row> = self.0.query(statement).await?;

@@ -3,8 +3,6 @@
 //! They come before the run has a recorder or a nemesis, and the hosts start again at once. The
 //! nemesis later learns from the events whether they have fired.
 
-use std::convert::Infallible;
-
 use checker::NodeEventKind;
 use futures::future::join_all;
 
@@ -22,7 +20,7 @@ pub async fn crashes(
     cluster: &dyn Cluster,
     seed: u64,
     note: &(dyn Fn(NodeEventKind) + Sync),
-) -> Infallible {
+) -> ! {
     let indexes =
         (0..scenario.faults.len()).filter(|index| scenario.faults[*index].start == Start::StartUp);
     join_all(indexes.map(|index| crash(scenario, cluster, seed, index, note))).await;

@@ -188,7 +188,7 @@ impl Redaction {
     /// The names of the variables whose placeholders are in a redacted text.
     pub fn variables_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
         let used = self.rules.iter().filter(|rule| text.contains(&rule.public));
-        used.filter_map(|rule| rule.public.strip_prefix("${")?.strip_suffix('}'))
+        used.filter_map(|rule| rule.public.strip_circumfix("${", '}'))
     }
 
     /// The rules that may apply to a file, if any do. Most large files need none.

@@ -56,7 +56,7 @@ impl Function {
     /// The `type` of its request.
     #[must_use]
     pub fn request_type(&self) -> &str {
-        self.name.strip_prefix(FINAL).unwrap_or(&self.name)
+        self.name.trim_prefix(FINAL)
     }
 
     /// Whether a name in a history is that of this function, or of its final read.

@@ -4,7 +4,6 @@
 //! The delays are those of Docker: 100 ms, doubled after each brief run, up to a minute.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use checker::NodeEventKind;
@@ -59,7 +58,7 @@ impl ServerCluster {
         self.layout.hosts().any(|host| self.layout.restart(host) != Restart::No)
     }
 
-    async fn supervise(&self) -> Infallible {
+    async fn supervise(&self) -> ! {
         let mut calm_from = Instant::now() + self.layout.scenario().workload.duration;
         loop {
             // A fault may begin or end while the states are read, so both moments count.

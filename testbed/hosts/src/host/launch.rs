@@ -244,7 +244,7 @@ impl Log {
     }
 
     pub(crate) fn tail(&self) -> String {
-        String::from_utf8_lossy(&tail(&self.file, self.start, TAIL_BYTES_MAX)).into_owned()
+        String::from_utf8_lossy_owned(tail(&self.file, self.start, TAIL_BYTES_MAX))
     }
 }
 

@@ -192,7 +192,7 @@ impl Isolation {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", FIND_FOREIGN_FILE, "sh"]).args(dirs).stdin(Stdio::piped());
         self.entrance.admit(&mut command, "/".as_ref())?;
-        Ok(String::from_utf8_lossy(&command.output()?.stdout).into_owned())
+        Ok(String::from_utf8_lossy_owned(command.output()?.stdout))
     }
 
     fn list_layer(&self) -> Listing {

@@ -1,5 +1,6 @@
 //! Waits, signals, processes, and what a program learns about its machine.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use splitbrain_tracer::{Command, Error};
@@ -56,7 +57,7 @@ fn call_that_the_table_lacks_fails_and_is_named() {
 #[ignore = "needs virtual time"]
 fn missing_program_is_an_error() {
     let missing = Command { program: "/no/program".into(), ..Command::default() };
-    assert!(matches!(traced(one_machine(), &missing), Err(Error::Exec(_))));
+    assert_matches!(traced(one_machine(), &missing), Err(Error::Exec(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Threads that do not wait in a system call: spins, calibrations, long work and endless loops.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -130,5 +131,5 @@ fn spin_that_cannot_end_is_reported_with_its_thread_and_function() {
 #[ignore = "nightly, needs virtual time"]
 fn endless_work_is_reported_with_its_thread_and_function() {
     assert_eq!(reported_loop("calls", "libc"), LoopKind::Calls);
-    assert!(matches!(reported_loop("computes", "`main` of spins"), LoopKind::Computes(_)));
+    assert_matches!(reported_loop("computes", "`main` of spins"), LoopKind::Computes(_));
 }

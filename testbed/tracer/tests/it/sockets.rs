@@ -1,5 +1,6 @@
 //! Sockets: on one machine as on Linux, and between two machines under faults.
 
+use std::assert_matches;
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixListener;
@@ -177,7 +178,7 @@ fn each_machine_has_its_own_name_address_and_loopback() {
 fn nothing_outside_the_run_is_reached() {
     let outside = python("machines.py outside_address");
     assert_eq!(traced(two_machines(), &outside).unwrap().stdout, "ETIMEDOUT\n");
-    assert!(matches!(traced(one_machine(), &outside), Err(Error::Unsupported(_))));
+    assert_matches!(traced(one_machine(), &outside), Err(Error::Unsupported(_)));
 
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("service");

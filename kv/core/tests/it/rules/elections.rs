@@ -1,5 +1,7 @@
 //! R11 to R15 and R17: the conditions for a writer, and the election of another one.
 
+use std::assert_matches;
+
 use kv_core::limits::EPOCHS_AHEAD_MAX;
 use kv_core::{Body, Epoch, Fencing, Input, NodeId, Offset, Outcome, Refusal, SetResult, Timer};
 
@@ -133,7 +135,7 @@ fn r12_an_elector_that_was_overtaken_does_not_seal_the_epoch_of_another() {
     cluster.cut_off.clear();
     cluster.serve_call(set, Delivery::Answered); // Epoch 2 is set; the reply is delayed.
     let done = cluster.node(elector).inbox.pop_back().unwrap();
-    assert!(matches!(done, Input::Set(SetResult::Done(_))));
+    assert_matches!(done, Input::Set(SetResult::Done(_)));
     cluster.cut_off.insert(elector);
     cluster.input(other, Input::Record(cluster.service.observe()));
     cluster.input(other, Input::Lock(true)); // The lock is not needed for safety.

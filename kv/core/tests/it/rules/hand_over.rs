@@ -1,5 +1,7 @@
 //! R17: a writer that steps down leaves no write unfinished.
 
+use std::assert_matches;
+
 use kv_core::{Fencing, Input, Level, Outcome, Refusal};
 
 use crate::harness::network::Link;
@@ -22,13 +24,13 @@ fn a_writer_that_is_asked_to_go_acknowledges_what_it_has_begun_and_refuses_what_
         "it stays until the last of its writes is acknowledged"
     );
     cluster.settle();
-    assert!(matches!(cluster.reply(begun), Some(Outcome::Ok(_))));
+    assert_matches!(cluster.reply(begun), Some(Outcome::Ok(_)));
     let writer = cluster.writer();
     assert!(writer == Some(n(2)) || writer == Some(n(3)));
     assert_eq!(cluster.service.record.epoch.0, 2, "one election is enough");
     let write = cluster.write_one(writer.unwrap());
     cluster.settle();
-    assert!(matches!(cluster.reply(write), Some(Outcome::Ok(_))));
+    assert_matches!(cluster.reply(write), Some(Outcome::Ok(_)));
     cluster.assert_fine();
 }
 
@@ -66,7 +68,7 @@ fn the_plain_writer_goes_too() {
     cluster.input(n(1), Input::StepDown);
     cluster.settle();
     cluster.pass_rounds(5);
-    assert!(matches!(cluster.reply(begun), Some(Outcome::Ok(_))));
+    assert_matches!(cluster.reply(begun), Some(Outcome::Ok(_)));
     assert!(cluster.writer().is_some());
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Of two shards, the second owns the keys `a` (slot 579) and `b` (1017), and the first `k1` (169).
 
+use std::assert_matches;
 use std::process::Command;
 
 use kv_core::limits::VALUE_BYTES_MAX;
@@ -85,10 +86,10 @@ fn a_node_of_another_cluster_at_a_writers_address_serves_nothing() {
     at_other("set theirs 1 --timeout 30s", 0);
 
     let forwarded = ureq::put(format!("http://{http}/kv/a?timeout=1s")).send("lost");
-    assert!(matches!(forwarded, Err(ureq::Error::StatusCode(503))), "{forwarded:?}");
+    assert_matches!(forwarded, Err(ureq::Error::StatusCode(503)));
     let named =
         ureq::get(format!("http://{http}/kv/k1")).header("kv-cluster", "0".repeat(16)).call();
-    assert!(matches!(named, Err(ureq::Error::StatusCode(421))), "{named:?}");
+    assert_matches!(named, Err(ureq::Error::StatusCode(421)));
     site.until("set a lost --timeout 1s", "not in the expected cluster");
     site.refused("backup create mixed --timeout 1s --retry-for 1s");
     assert_has(

@@ -1,5 +1,6 @@
 //! Nodes with admission control in this process, and their certificates.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -185,7 +186,7 @@ pub(crate) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 pub(crate) async fn serves(client: &mut Client, key: &str) {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from_static(b"precious"));
     let outcome = client.set(key, value).await;
-    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Ok(_));
 }
 
 /// Checks that an acknowledged value is still there.

@@ -190,7 +190,7 @@ impl<'a> Build<'a> {
         fs::write(&recorder, include_str!("record.sh"))?;
         let status = self.command(&recorder)?.stdout(File::create(dir.join("stdout"))?).status()?;
 
-        let printed = String::from_utf8_lossy(&fs::read(dir.join("stdout"))?).into_owned();
+        let printed = String::from_utf8_lossy_owned(fs::read(dir.join("stdout"))?);
         let listed = fs::read_to_string(dir.join("calls")).unwrap_or_default();
         let calls = listed.lines().map(|record| Call::read(record.as_ref(), &printed));
         let mut calls = calls.collect::<io::Result<Vec<_>>>()?;
@@ -311,7 +311,7 @@ impl Call {
 
         let position = fs::read_to_string(record.join("printed"))?.trim().parse().unwrap_or(0);
         let doc_test = printed.split_at_checked(position).and_then(|(before, after)| {
-            let name = before.lines().last()?.strip_prefix("test ")?.strip_suffix(" ... ")?;
+            let name = before.lines().last()?.strip_circumfix("test ", " ... ")?;
             Some(DocTest { name: name.to_owned(), should_panic: after.starts_with("FAILED") })
         });
 

@@ -16,7 +16,7 @@ pub(super) fn script(shell: Shell) -> String {
     let mut program = listed(Box::leak(Box::new(parser(None))));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "splitbrain", &mut script);
-    let mut script = String::from_utf8_lossy(&script).into_owned();
+    let mut script = String::from_utf8_lossy_owned(script);
 
     // The generator for fish leaves out positional arguments.
     for command in program.get_subcommands().filter(|_| shell == Shell::Fish) {

@@ -135,7 +135,7 @@ impl FromStr for Concurrency {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text.strip_suffix('n').unwrap_or(text).parse() {
+        match text.trim_suffix('n').parse() {
             Ok(0) | Err(_) => Err("write a number such as 10, or 2n"),
             Ok(count) if text.ends_with('n') => Ok(Self::PerNode(count)),
             Ok(count) => Ok(Self::Total(count)),

@@ -83,7 +83,7 @@ fn big_endian(head: &[u8]) -> Option<String> {
 
 /// The integers of a message in Protocol Buffers, as `FIELD:VALUE`. It may be in a chunk of HTTP.
 fn protobuf(head: &[u8]) -> Option<String> {
-    let body = head.strip_suffix(b"\r\n").unwrap_or(head);
+    let body = head.trim_suffix(b"\r\n");
     (0..body.len().min(FRAMING_MAX)).find_map(|start| protobuf_fields(&body[start..]))
 }
 

@@ -4,7 +4,6 @@
 //! changes of its shards, every fault, and all events that prove a violation.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::str::FromStr;
 
 use checker::node_events::Transition;
@@ -32,9 +31,9 @@ pub enum Focus {
 }
 
 impl FromStr for Focus {
-    type Err = Infallible;
+    type Err = !;
 
-    fn from_str(text: &str) -> Result<Self, Infallible> {
+    fn from_str(text: &str) -> Result<Self, !> {
         Ok(if text == "verdict" {
             Self::Verdict
         } else if let Ok(index) = text.parse() {

@@ -148,7 +148,7 @@ impl Trigger {
     fn matching(name: &str, rule: &TriggerRule, text: &str) -> Option<Self> {
         let shard = match name.split_once(SHARD) {
             Some((before, after)) => {
-                Some(text.strip_prefix(before)?.strip_suffix(after)?.trim().parse().ok()?)
+                Some(text.strip_circumfix(before, after)?.trim().parse().ok()?)
             }
             None if name == text => None,
             None => return None,

@@ -130,7 +130,7 @@ impl Template {
     /// The name of the placeholder, if the text has nothing else.
     #[must_use]
     pub fn as_placeholder(&self) -> Option<&str> {
-        self.text().strip_prefix('{')?.strip_suffix('}').filter(|name| is_word(name))
+        self.text().strip_circumfix('{', '}').filter(|name| is_word(name))
     }
 
     /// Replaces the placeholders, all of which must have a value.

@@ -144,7 +144,7 @@ pub(super) fn run(program: &[&str], arguments: &[&str]) -> Result<String, Docker
         let command = format!("{} {}", program.join(" "), arguments.join(" "));
         return Err(DockerError::Failed { command, stderr: stderr_line(&output) });
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// Output of a failed command on stderr, in one line.

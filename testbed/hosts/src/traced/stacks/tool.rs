@@ -39,7 +39,7 @@ pub(super) fn read<T>(command: &mut Command, parse: impl Fn(&str) -> Option<T>) 
         std::thread::sleep(POLL_INTERVAL);
     }
 
-    let text = |file| String::from_utf8_lossy(&tail(file, 0, OUTPUT_MAX)).into_owned();
+    let text = |file| String::from_utf8_lossy_owned(tail(file, 0, OUTPUT_MAX));
     parse(&text(&stdout)).ok_or_else(|| {
         io::Error::other(text(&stderr).trim().lines().last().unwrap_or("it prints no stack"))
     })

@@ -97,7 +97,7 @@ impl Description {
         let Some(service) = self.services.get(name) else { return Tolerance::AsNodes };
 
         // The service knows its actions by their own names.
-        let fault = fault.strip_prefix(&format!("{name}.")).unwrap_or(fault);
+        let fault = fault.trim_prefix(&format!("{name}."));
         let inner = service.included.as_ref().map(|inner| inner.variant().tolerates(fault, within));
 
         match (&service.tolerates, inner) {
