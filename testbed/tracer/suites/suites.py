@@ -149,7 +149,8 @@ class Crate(Suite):
             cp -r ${{CARGO_HOME:-$HOME/.cargo}}/registry/src/*/{name}-{version}/. .
             RUSTFLAGS='--cap-lints allow -C debuginfo=0' cargo test --no-run --target-dir target \
                 --message-format json-render-diagnostics {flags} > built.json
-            sed -n 's/.*"executable":"\(.*\/deps\/[^"]*\)".*/\1/p' built.json | sort > programs"""
+            grep '"profile":{{[^}}]*"test":true' built.json |
+                sed -n 's/.*"executable":"\([^"]*\)".*/\1/p' | sort > programs"""
 
     def command(self, skipped):
         flags = "".join(f" --skip {name}" for name in skipped)
