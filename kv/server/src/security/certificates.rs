@@ -4,9 +4,11 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
 use kv_core::NodeId;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
@@ -98,7 +100,7 @@ impl Identity {
         let private_key = self.private_key().with_context(|| no_pem("private key", key))?;
         check_time(&chain[0], cert)?;
 
-        let pair = CertifiedKey::from_der(chain.clone(), private_key, &super::tls::provider());
+        let pair = CertifiedKey::from_der(chain.clone(), private_key, &provider());
         pair.map(drop).with_context(|| {
             format!(
                 "the key in {} does not belong to the certificate in {}",
@@ -181,4 +183,10 @@ fn uris(certificate: &CertificateDer<'_>) -> Vec<String> {
         _ => None,
     });
     uris.collect()
+}
+
+/// The cryptography of keys and connections.
+#[expect(deprecated, reason = "the alternative, aws-lc-rs, is a large C library to compile")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
 }

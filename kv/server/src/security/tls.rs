@@ -10,7 +10,6 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use kv::admission::Caller;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -19,7 +18,7 @@ use tokio_rustls::rustls::{
     SignatureScheme,
 };
 
-use super::certificates::{Certificates, Identity, is_operator, node_of};
+use super::certificates::{Certificates, Identity, is_operator, node_of, provider};
 
 /// Reason that a certificate is not trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -170,9 +169,4 @@ impl ClientCertVerifier for OwnershipOnly {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.supported_verify_schemes()
     }
-}
-
-#[expect(deprecated, reason = "the alternative, aws-lc-rs, is a large C library to compile")]
-pub(super) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }

@@ -509,7 +509,7 @@ mod tests {
 
         let mut block = vec![0; BLOCK_BYTES as usize];
         blocks.read(BLOCK_BYTES, &mut block).unwrap();
-        let error = blocks.read(2 * BLOCK_BYTES, &mut block).unwrap_err();
+        let error = io::Error::from(blocks.read(2 * BLOCK_BYTES, &mut block).unwrap_err());
         let expected = format!("the block at byte {at} ");
         assert!(error.to_string().starts_with(&expected), "{error}");
     }
