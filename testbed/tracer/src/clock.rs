@@ -62,6 +62,13 @@ pub(crate) struct Loan {
     pub(crate) stride: Stride,
 }
 
+/// The process whose vDSO has a [`Loan`].
+struct Borrower {
+    process: Pid,
+    /// The time at which the loan begins. The tracer does not know how much of it is used.
+    first: u64,
+}
+
 /// The time of a machine, and how far its programs have counted it up by reading it.
 #[derive(Default)]
 pub(crate) struct Clock {
@@ -70,8 +77,8 @@ pub(crate) struct Clock {
     seen: u64,
     /// The same for reads with a wide stride.
     seen_wide: u64,
-    /// The process whose vDSO has the loan that ends there.
-    borrower: Option<Pid>,
+    /// Who has the loan that ends at `seen`.
+    borrower: Option<Borrower>,
     /// The sum of the steps of the wall clock. The first leads from 1970 to the date of the run.
     wall_offset: i64,
 }
@@ -79,10 +86,11 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn set(&mut self, now: u64) {
         self.now = self.now.max(now);
-        if now > self.seen {
-            self.seen = now;
-            self.borrower = None;
-        }
+        self.seen = self.seen.max(now);
+
+        // The rest of a wide loan could show a time before the present. A message would then seem
+        // to arrive before another machine has sent it.
+        self.borrower.take_if(|borrower| borrower.first < now);
     }
 
     pub(crate) fn pass(&mut self, length: u64) {
@@ -121,12 +129,13 @@ impl Clock {
 
     /// Returns the start of a new loan for the vDSO of a process, unless it has the last one.
     pub(crate) fn lend(&mut self, process: Pid, loan: Loan) -> Option<u64> {
-        if self.borrower.replace(process) == Some(process) {
+        if self.borrower.as_ref().is_some_and(|borrower| borrower.process == process) {
             return None;
         }
 
         let first = self.seen.next_multiple_of(BLOCK) + (BLOCK - 1 - loan.reads);
         self.show(first + loan.reads * loan.stride as u64, loan.stride);
+        self.borrower = Some(Borrower { process, first });
         Some(first)
     }
 

@@ -1,9 +1,11 @@
-//! Steps of the wall clock. No test may set the real one, so the expected times are those of
+//! What the clocks of a program show.
+//!
+//! No test may set the real wall clock, so the expected times after its steps are those of
 //! `clock_nanosleep(2)`, `timer_settime(2)` and `timerfd_create(2)`.
 
 use std::time::Duration;
 
-use splitbrain_tracer::Command;
+use splitbrain_tracer::{Command, UPTIME};
 
 use crate::harness::{compile, in_crate, one_machine, start};
 
@@ -52,5 +54,36 @@ fn only_waits_for_a_time_on_the_wall_clock_follow_its_steps() {
                 assert_eq!(output_with_step(&command, step), expected, "{way} {deadline} {step}");
             }
         }
+    }
+}
+
+/// Regression: after many reads of its clock, a program gave a message a time before its arrival.
+/// The events of two machines were then out of order, and a correct store failed.
+#[test]
+#[ignore = "needs virtual time"]
+fn clock_is_never_behind_its_machine_nor_far_ahead() {
+    const AHEAD_MAX: Duration = Duration::from_millis(2);
+
+    let program = compile("cc", "arrivals.c", &[]);
+    let command = Command { program, has_input: true, ..Command::default() };
+    let mut tracer = start(one_machine()).unwrap();
+    let program = tracer.spawn(0, &in_crate(&command)).unwrap();
+
+    // Each streak of reads is followed by messages that come faster than a loan of time ends.
+    let messages = (0..=u8::MAX).flat_map(|streak| [streak].into_iter().chain([0; 20]));
+    let mut now = Duration::ZERO;
+    for reads in messages {
+        let arrival = now;
+        tracer.streams(program).stdin.extend([reads]);
+        let mut next = tracer.run(now).unwrap();
+        while tracer.streams(program).stdout.is_empty() {
+            now = next.expect("the program answers");
+            next = tracer.run(now).unwrap();
+        }
+
+        let answer = String::from_utf8(std::mem::take(&mut tracer.streams(program).stdout));
+        let reading = Duration::from_nanos(answer.unwrap().parse::<u64>().unwrap() - UPTIME);
+        assert!((arrival..now + AHEAD_MAX).contains(&reading), "{reading:?} at {arrival:?}");
+        now += Duration::from_micros(10);
     }
 }
