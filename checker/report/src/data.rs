@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use maud::Html;
 use serde::Serialize;
 
 use crate::{
@@ -139,9 +140,9 @@ impl<'a> PageData<'a> {
 }
 
 /// Data as JSON that can be part of an HTML page: no text in it can end the element.
-pub(crate) fn embedded(data: &impl Serialize) -> String {
+pub(crate) fn embedded(data: &impl Serialize) -> Html {
     let json = serde_json::to_string(data).expect("every field has a text form");
-    json.replace('<', "\\u003c")
+    Html::from_already_escaped(json.replace('<', "\\u003c"))
 }
 
 /// End of each operation. One without a completion lasts until its client begins the next, or until

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use checker::text::{printable, shortened};
 
@@ -86,8 +86,8 @@ impl Anchor {
 }
 
 impl Drawing {
-    fn push(&mut self, part: Markup) {
-        self.parts.push_str(&part.0);
+    fn push(&mut self, part: Html) {
+        self.parts.push_str(&part.into_string());
         self.parts.push('\n');
     }
 
@@ -106,7 +106,7 @@ impl Drawing {
                 (printable(text))
             }
         };
-        self.labels.push_str(&label.0);
+        self.labels.push_str(&label.into_string());
         self.labels.push('\n');
     }
 
@@ -124,7 +124,8 @@ impl Drawing {
         }
 
         self.labels.push_str("<g>");
-        self.labels.push_str(&html! { title { (printable(&shortened(whole, TOOLTIP_MAX))) } }.0);
+        let tooltip = html! { title { (printable(&shortened(whole, TOOLTIP_MAX))) } };
+        self.labels.push_str(&tooltip.into_string());
         self.label(at, anchor, colour, shown);
         self.labels.push_str("</g>");
     }
@@ -245,7 +246,7 @@ impl Drawing {
 
     /// Returns the drawing for embedding in a page that defines [`COLOURS`]. `size` is in pixels.
     #[must_use]
-    pub fn embedded(&self, size: (f64, f64), description: &str) -> Markup {
+    pub fn embedded(&self, size: (f64, f64), description: &str) -> Html {
         self.svg(size, description, "")
     }
 
@@ -253,19 +254,18 @@ impl Drawing {
     #[must_use]
     pub fn file(&self, size: (f64, f64), description: &str) -> String {
         let style = format!("<style>{COLOURS}svg {{ background: var(--background) }}</style>\n");
-        self.svg(size, description, &style).0 + "\n"
+        self.svg(size, description, &style).into_string() + "\n"
     }
 
-    fn svg(&self, (width, height): (f64, f64), description: &str, style: &str) -> Markup {
+    fn svg(&self, (width, height): (f64, f64), description: &str, style: &str) -> Html {
         let size = format!("0 0 {width} {height}");
+        let content = Html::from_already_escaped([style, &self.parts, &self.labels].concat());
         html! {
             svg xmlns="http://www.w3.org/2000/svg" width=(width) height=(height) viewBox=(size)
                 font-family="system-ui, Helvetica, Arial, sans-serif" font-size="12"
                 fill="var(--text)" role="img" aria-label=(description) {
-                (PreEscaped("\n"))
-                (PreEscaped(style))
-                (PreEscaped(&self.parts))
-                (PreEscaped(&self.labels))
+                "\n"
+                (content)
             }
         }
     }

@@ -3,7 +3,7 @@
 //! That alone is no defect: a leader that is cut off learns late of its successor. What matters is
 //! whether it has gone on serving, so each sentence says what the two have done.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::{
@@ -161,7 +161,7 @@ impl Overlap {
 }
 
 /// Names the overlaps that are nearest to the evidence. They are alarming only with a violation.
-pub(crate) fn summary(run: &Run, lanes: &[NodeLane], is_violated: bool) -> Markup {
+pub(crate) fn summary(run: &Run, lanes: &[NodeLane], is_violated: bool) -> Html {
     let times = run.times_of_evidence();
     let mut overlaps = overlaps(run, lanes);
     overlaps.sort_by_key(|overlap| times.iter().map(|time| overlap.distance(*time)).min());
@@ -177,7 +177,7 @@ pub(crate) fn summary(run: &Run, lanes: &[NodeLane], is_violated: bool) -> Marku
 }
 
 /// Says how the leaders in the timeline are known.
-pub(crate) fn provenance(run: &Run) -> Markup {
+pub(crate) fn provenance(run: &Run) -> Html {
     let has = |source| run.claims.iter().any(|claim| claim.source == source);
     html! {
         @if has(ClaimSource::Log) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use checker::messages::{LogLine, Message};
 use checker::text::{counted, shortened};
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::{data::embedded, faults::Fault, findings::Finding, run::Run, traffic::fate};
@@ -44,7 +44,7 @@ enum Mark {
 }
 
 /// Renders the list with its filters.
-pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Markup {
+pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Html {
     let all = run.printed.len();
     let bytes: usize =
         run.printed.iter().map(|line| line.text.len().min(LINE_MAX) + ROW_BYTES).sum();
@@ -92,7 +92,7 @@ pub(crate) fn section(run: &Run, faults: &[Fault], findings: &[Finding]) -> Mark
                 }
                 "The full output is in the logs directory, next to the history."
             }
-            script #log-data type="application/json" { (PreEscaped(data)) }
+            script #log-data type="application/json" { (data) }
         }
     }
 }

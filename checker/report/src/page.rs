@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::{
     cycle,
@@ -107,7 +107,7 @@ pub fn page(run: &Run) -> String {
             @if let Some(order) = &run.order { (order_section(run, order)) }
         }
         (commands(run, has_failed))
-        script #data type="application/json" { (PreEscaped(&data)) }
+        script #data type="application/json" { (data) }
     };
 
     let mut script = String::new();
@@ -117,15 +117,18 @@ pub fn page(run: &Run) -> String {
     if has_logs {
         script += logs::SCRIPT;
     }
-    document(&title, &body, &script)
+    document(&title, body, &script)
 }
 
 /// Wraps `body` in an HTML document with the shared style. Its content security policy allows only
 /// `script` to run, and blocks all network requests.
-pub fn document(title: &str, body: &Markup, script: &str) -> String {
+pub fn document(title: &str, body: Html, script: &str) -> String {
+    let body = body.into_string();
+    let style = [COLOURS, STYLE].concat();
+
     // No text on the page can contain the hash of the whole page.
     let mut hasher = DefaultHasher::new();
-    body.0.hash(&mut hasher);
+    body.hash(&mut hasher);
     let nonce = format!("{:016x}", hasher.finish());
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; \
@@ -142,11 +145,13 @@ pub fn document(title: &str, body: &Markup, script: &str) -> String {
                 meta name="color-scheme" content="light dark";
                 link rel="icon" href="data:,";
                 title { (title) }
-                style nonce=(nonce) { (PreEscaped(COLOURS)) (PreEscaped(STYLE)) }
+                style nonce=(nonce) { (Html::from_already_escaped(style)) }
             }
             body {
-                main { (body) }
-                @if !script.is_empty() { script nonce=(nonce) { (PreEscaped(script)) } }
+                main { (Html::from_already_escaped(body)) }
+                @if !script.is_empty() {
+                    script nonce=(nonce) { (Html::from_already_escaped(script.to_owned())) }
+                }
             }
         }
     };
@@ -185,7 +190,7 @@ fn failure(run: &Run, findings: &[Finding]) -> Option<String> {
 }
 
 /// The last faults before a failure. In a shrunk run, these are the faults that it needs.
-fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Markup {
+fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Html {
     let end = finding.and_then(|finding| finding.steps.last()).map_or(u64::MAX, |step| step.to);
     let before = &faults[..faults.partition_point(|fault| fault.from <= end)];
     let (earlier, shown) = before.split_at(before.len().saturating_sub(CAUSES_MAX));
@@ -217,7 +222,7 @@ fn causes(run: &Run, faults: &[Fault], finding: Option<&Finding>) -> Markup {
 }
 
 /// What the disks of the nodes have lost when a fault began.
-fn disk_losses(run: &Run, fault: &Fault) -> Markup {
+fn disk_losses(run: &Run, fault: &Fault) -> Html {
     let losses = Vec::from_iter(run.events.iter().filter(|event| {
         event.kind.has_name("disk_loss") && run.clock.of_node(event) == fault.from
     }));
@@ -234,11 +239,11 @@ fn disk_losses(run: &Run, fault: &Fault) -> Markup {
     }
 }
 
-fn statistics(run: &Run) -> Markup {
+fn statistics(run: &Run) -> Html {
     html! { @for line in &run.about.statistics { p.muted { (line) } } }
 }
 
-fn header(run: &Run, title: &str) -> Markup {
+fn header(run: &Run, title: &str) -> Html {
     let name = name_of_run(run);
     let has_failed = title != name;
     let about = Vec::from_iter(has_failed.then_some(&name).into_iter().chain(&run.about.title));
@@ -323,7 +328,7 @@ fn breaks_no_promise(run: &Run) -> bool {
     run.about.failures.is_empty() && !violated.is_empty() && are_optional
 }
 
-fn verdicts_section(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
+fn verdicts_section(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Html {
     if run.verdicts().is_empty() {
         return leaders::summary(run, lanes, false);
     }
@@ -340,7 +345,7 @@ fn verdicts_section(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Mark
     }
 }
 
-fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
+fn verdicts(run: &Run, findings: &[Finding]) -> Html {
     let unknown: Vec<&NamedVerdict> = with_verdict(run, Verdict::is_unknown).collect();
     let holding: Vec<&NamedVerdict> = with_verdict(run, Verdict::holds).collect();
 
@@ -390,7 +395,7 @@ fn verdicts(run: &Run, findings: &[Finding]) -> Markup {
 }
 
 /// A finding with its evidence. All findings share a `name`, so the browser keeps only one open.
-fn finding_details(run: &Run, number: usize, finding: &Finding) -> Markup {
+fn finding_details(run: &Run, number: usize, finding: &Finding) -> Html {
     let is_promised = !run.about.not_promised.contains(&finding.guarantee);
     let is_allowed = !finding.is_violation || !is_promised;
     let (heading, sentence) = finding.heading();
@@ -431,7 +436,7 @@ fn finding_details(run: &Run, number: usize, finding: &Finding) -> Markup {
     }
 }
 
-fn step_item(run: &Run, index: usize, step: &Step) -> Markup {
+fn step_item(run: &Run, index: usize, step: &Step) -> Html {
     html! {
         li.evidence[step.is_evidence] {
             button type="button" data-step=(index) title="Show in the timeline" {
@@ -450,7 +455,7 @@ fn step_item(run: &Run, index: usize, step: &Step) -> Markup {
 }
 
 /// A text whose lists may break after a comma.
-fn breakable(text: &str) -> Markup {
+fn breakable(text: &str) -> Html {
     html! {
         @for part in text.split_inclusive(',') {
             (part)
@@ -467,17 +472,17 @@ fn meaning(guarantee: &str) -> Option<String> {
     Some(format!("{}{strict}", registry::find(guarantee)?.summary))
 }
 
-fn name(guarantee: &str) -> Markup {
+fn name(guarantee: &str) -> Html {
     html! { b.guarantee title=[meaning(guarantee)] { (guarantee.replace('_', " ")) } }
 }
 
 /// An entry of a legend: a sample in the style of `class`, and its meaning.
-fn swatch(class: &str, text: &str) -> Markup {
+fn swatch(class: &str, text: &str) -> Html {
     html! { span { i class=(class) {} (text) } " " }
 }
 
 /// The legend of the timeline, without the symbols that the run cannot have.
-fn legend(run: &Run, has_faults: bool) -> Markup {
+fn legend(run: &Run, has_faults: bool) -> Html {
     let has_events = !run.events.is_empty();
     let has_reads = run.operations.iter().any(|operation| operation.access == Access::Read);
     let changes = if !has_reads {
@@ -507,7 +512,7 @@ fn legend(run: &Run, has_faults: bool) -> Markup {
     }
 }
 
-fn timeline(run: &Run, has_faults: bool) -> Markup {
+fn timeline(run: &Run, has_faults: bool) -> Html {
     html! {
         section #timeline {
             h2 { "Timeline" }
@@ -552,7 +557,7 @@ fn timeline(run: &Run, has_faults: bool) -> Markup {
     }
 }
 
-fn charts() -> Markup {
+fn charts() -> Html {
     html! {
         section #charts {
             h2 { "Rates and latencies" }
@@ -572,7 +577,7 @@ fn charts() -> Markup {
 }
 
 /// A diagram for each violation. The script shows that of the open one.
-fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
+fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Html {
     html! {
         section #messages {
             h2 { (DIAGRAM) }
@@ -592,7 +597,7 @@ fn messages(run: &Run, lanes: &[NodeLane], findings: &[Finding]) -> Markup {
 }
 
 /// The last messages of a run that a crash or `--until` has cut short.
-fn last_messages(run: &Run, lanes: &[NodeLane]) -> Option<Markup> {
+fn last_messages(run: &Run, lanes: &[NodeLane]) -> Option<Html> {
     let is_cut_short = !run.about.failures.is_empty() || run.about.stopped_at.is_some();
     if !is_cut_short || run.messages.is_none() || !run.clock.is_time {
         return None;
@@ -608,7 +613,7 @@ fn last_messages(run: &Run, lanes: &[NodeLane]) -> Option<Markup> {
     })
 }
 
-fn diagram_legend(run: &Run) -> Markup {
+fn diagram_legend(run: &Run) -> Html {
     html! {
         p.muted {
             "Time runs downward and is not to scale; a dotted line marks a gap. "
@@ -649,7 +654,7 @@ pub fn diagram_svg(run: &Run) -> Option<String> {
     Some(drawing.file(size, DIAGRAM))
 }
 
-fn order_section(run: &Run, order: &Order) -> Markup {
+fn order_section(run: &Run, order: &Order) -> Html {
     let skipped = order.placed.len().saturating_sub(ORDER_SHOWN_MAX);
     let chip = |index: u32, class: &str| {
         let operation = &run.operations[index as usize];
@@ -685,7 +690,7 @@ fn order_section(run: &Run, order: &Order) -> Markup {
     }
 }
 
-fn commands(run: &Run, is_wrong: bool) -> Markup {
+fn commands(run: &Run, is_wrong: bool) -> Html {
     let path = printable(&format!("{}{}", quoted(&run.path), run.flags)).into_owned();
 
     let mut commands = Vec::new();

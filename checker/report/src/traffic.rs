@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::run::Run;
 use checker::messages::{Loss, Message, Party};
@@ -32,7 +32,7 @@ pub(crate) fn fate(run: &Run, message: &Message) -> Option<String> {
 }
 
 /// A table of the links on which faults have dropped or held up messages.
-pub(crate) fn losses(run: &Run) -> Markup {
+pub(crate) fn losses(run: &Run) -> Html {
     let name = |party: &Party| match party {
         Party::Client { .. } => "clients".to_owned(),
         host => host.to_string(),

@@ -1,6 +1,6 @@
 //! The section on when the failure became inevitable. `bisection.js` draws its chart.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use serde_json::json;
 
 use super::swatch;
@@ -13,7 +13,7 @@ use crate::{
 };
 use checker::text::{printable, seconds};
 
-pub(super) fn section(run: &Run, lanes: &[NodeLane], bisection: &Bisection) -> Markup {
+pub(super) fn section(run: &Run, lanes: &[NodeLane], bisection: &Bisection) -> Html {
     html! {
         section #bisection {
             h2 { "When did it become inevitable?" }
@@ -47,7 +47,7 @@ pub(super) fn section(run: &Run, lanes: &[NodeLane], bisection: &Bisection) -> M
     }
 }
 
-fn chart(bisection: &Bisection) -> Markup {
+fn chart(bisection: &Bisection) -> Html {
     let data = json!({ "forks": bisection.forks, "plateaus": bisection.plateaus() });
     html! {
         div.chart {
@@ -60,11 +60,11 @@ fn chart(bisection: &Bisection) -> Markup {
             (swatch("rise", "rise"))
             (swatch("event", "fork: failed at the top, passed at the bottom"))
         }
-        script #bisection-data type="application/json" { (PreEscaped(embedded(&data))) }
+        script #bisection-data type="application/json" { (embedded(&data)) }
     }
 }
 
-fn events(rise: &Rise) -> Markup {
+fn events(rise: &Rise) -> Html {
     html! {
         div.printed.rise-events tabindex="0" {
             table {

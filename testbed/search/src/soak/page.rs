@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checker::text::printable;
-use maud::{Markup, html};
+use maud::{Html, html};
 use report::document;
 use testbed::error::Error;
 use testbed::judge::Outcome;
@@ -94,7 +94,7 @@ fn page(name: &str, report: &Report, out: &Path) -> String {
             @for case in &others { details.finding.allowed { (example(case, out)) } }
         }
     };
-    document(&title, &body, "")
+    document(&title, body, "")
 }
 
 /// The findings that other soaks have left in the same directory. They are no part of the outcome,
@@ -112,7 +112,7 @@ fn other_findings(report: &Report, out: &Path) -> Vec<Case> {
 }
 
 /// The description of one run, the link to its page, and its commands.
-fn example(case: &Case, out: &Path) -> Markup {
+fn example(case: &Case, out: &Path) -> Html {
     let mut prose = Vec::new();
     let mut commands = Vec::new();
     for line in case.details.iter().filter(|line| !line.starts_with(PAGE_LABEL)) {
@@ -140,7 +140,7 @@ fn text(lines: &str) -> String {
 }
 
 /// What one soak has tested.
-fn coverage(Table { name, title, rows }: &Table, is_open: bool) -> Markup {
+fn coverage(Table { name, title, rows }: &Table, is_open: bool) -> Html {
     html! {
         details open[is_open] {
             summary { (printable(name)) ": " (title) }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use ::report::document;
 use checker::text::counted;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Cell, Matrix, Row, SoakRow};
 use crate::judge::Outcome;
@@ -89,7 +89,7 @@ fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
 /// Renders the page. `out` is its directory.
 pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
     if matrix.rows.is_empty() {
-        return document("Runs", &html! { (header(matrix)) (soaks(&matrix.soaks)) }, "");
+        return document("Runs", html! { (header(matrix)) (soaks(&matrix.soaks)) }, "");
     }
 
     let rows = || matrix.rows.iter();
@@ -134,11 +134,11 @@ pub(super) fn page(matrix: &Matrix, out: &Path) -> String {
         }
         p #nothing .muted hidden { "No scenario matches the filter." }
     };
-    document("Runs", &body, SCRIPT)
+    document("Runs", body, SCRIPT)
 }
 
 /// The overall result.
-fn header(matrix: &Matrix) -> Markup {
+fn header(matrix: &Matrix) -> Html {
     let of_rows = matrix.rows.iter().filter_map(|row| row.outcome);
     let outcomes = Vec::from_iter(of_rows.chain(matrix.soaks.iter().map(|soak| soak.outcome)));
     let worst = outcomes.iter().copied().max().unwrap_or(Outcome::Inconclusive);
@@ -154,7 +154,7 @@ fn header(matrix: &Matrix) -> Markup {
     }
 }
 
-fn soaks(soaks: &[SoakRow]) -> Markup {
+fn soaks(soaks: &[SoakRow]) -> Html {
     html! {
         table #soaks .matrix {
             thead { tr { th { "soak" } th { "result" } th { "page" } } }
@@ -175,7 +175,7 @@ fn soaks(soaks: &[SoakRow]) -> Markup {
 }
 
 /// The number of results of each kind, and the filters.
-fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
+fn overview(matrix: &Matrix, scenarios: usize) -> Html {
     let runs = matrix.rows.iter().map(|row| row.seeds).sum();
     let count = |kind| matrix.rows.iter().filter(|row| Kind::of(row) == kind).count();
     let parts = [
@@ -210,7 +210,7 @@ fn overview(matrix: &Matrix, scenarios: usize) -> Markup {
 }
 
 /// Why a run has failed or was left out. The latter, and most of a long text, need a click.
-fn reason(why: &str, is_left_out: bool) -> Markup {
+fn reason(why: &str, is_left_out: bool) -> Html {
     let first_line = why.lines().next().unwrap_or_default();
     let beginning: String = first_line.chars().take(REASON_CHARS_MAX).collect();
     let whole: String = why.chars().take(OPENED_CHARS_MAX).collect();
@@ -227,11 +227,11 @@ fn reason(why: &str, is_left_out: bool) -> Markup {
 }
 
 /// The result of one scenario on one system: a verdict, and the guarantees behind it.
-fn cell(row: &Row, out: &Path) -> Markup {
+fn cell(row: &Row, out: &Path) -> Html {
     // What must hold comes first, and of the rest what clients see.
     let mut cells: Vec<_> = row.cells.iter().rev().collect();
     cells.sort_by_key(|(_, cell)| (!cell.expects(Expectation::Holds), cell.violated == 0));
-    let findings: Vec<Markup> =
+    let findings: Vec<Html> =
         cells.into_iter().filter_map(|(check, cell)| finding(row, check, cell, out)).collect();
     let (first, more) = findings.split_at(findings.len().min(SHOWN_MAX));
 
@@ -255,7 +255,7 @@ fn cell(row: &Row, out: &Path) -> Markup {
 }
 
 /// A line about one guarantee. `None` if there is nothing to remark.
-fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
+fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Html> {
     let lacks_violation = cell.expects(Expectation::Violated) && row.outcome == Some(Outcome::Fail);
 
     if cell.violated > 0 {
@@ -270,7 +270,7 @@ fn finding(row: &Row, check: &str, cell: &Cell, out: &Path) -> Option<Markup> {
 }
 
 /// A link to the page of a seed, or plain text if that page does not exist.
-fn link(row: &Row, seed: Option<u64>, text: &str, out: &Path) -> Markup {
+fn link(row: &Row, seed: Option<u64>, text: &str, out: &Path) -> Html {
     let page = seed.map(|seed| row.dir.join(seed.to_string()).join(PAGE));
     match page.filter(|page| out.join(page).exists()) {
         Some(page) => html! { a href=(address(&page)) { (text) } },

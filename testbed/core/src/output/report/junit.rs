@@ -1,13 +1,14 @@
 //! A report in the JUnit XML format, which CI services display.
 
 use checker::text::printable;
-use maud::{PreEscaped, html};
+use maud::{Html, html};
 
 use super::{Case, Report};
 use crate::judge::Judgement;
 use crate::judge::Outcome::{Error, Fail, Inconclusive, KnownFailure, Pass};
 
-const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+const DECLARATION: Html =
+    Html::from_already_escaped_const("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
 
 impl Report {
     /// The report as JUnit XML. It has a `failure` for the exit code 1, and an `error` for 2 and 3.
@@ -19,7 +20,7 @@ impl Report {
         let errors = count(Some(Error)) + count(Some(Inconclusive));
 
         let xml = html! {
-            (PreEscaped(DECLARATION))
+            (DECLARATION)
             testsuites {
                 testsuite name="splitbrain" tests=(cases.len()) failures=(count(Some(Fail)))
                     errors=(errors) skipped=(count(None)) {
