@@ -58,8 +58,9 @@ impl Site {
     }
 
     /// Leaves the directory in place after the test, and returns its path.
-    pub(crate) fn keep(self) -> PathBuf {
-        self.dir.keep()
+    pub(crate) fn keep(mut self) -> PathBuf {
+        self.dir.disable_cleanup(true);
+        self.dir.path().to_owned()
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) {
@@ -167,6 +168,16 @@ impl Site {
 
         let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
         summary["batches"].as_array().unwrap().clone()
+    }
+}
+
+/// A test that fails leaves its runs behind, since the failure may be hard to repeat.
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.dir.disable_cleanup(true);
+            eprintln!("the files of this test are in {}", self.dir.path().display());
+        }
     }
 }
 
