@@ -25,6 +25,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 use testbed::error::Error;
+use testbed::paths::real_path;
 use testbed::secrets;
 use testbed::spec::system::{System, SystemError};
 
@@ -65,6 +66,10 @@ pub(crate) fn system(file: &str) -> Result<System, Error> {
 
     let in_file = |why: &dyn std::fmt::Display| Error::Usage(format!("{file}: {why}"));
     let path = std::path::absolute(file).map_err(|error| in_file(&error))?;
+
+    // Mounts are named relative to the directory, so its path must have no `..` and no links.
+    let dir = real_path(path.parent().unwrap_or(&path));
+    let path = dir.join(path.file_name().unwrap_or_default());
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
 
     // The lines of the generated text would mean nothing to the user.

@@ -19,7 +19,8 @@ pub(super) struct ProgramFlags {
     /// repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(super) env: Vec<(String, String)>,
-    /// Declare files outside the data directory that hold no data, such as '*.pid'; may be repeated
+    /// Declare files of --bin outside the data directory that hold no data, such as '*.pid'; may be
+    /// repeated
     #[arg(long, value_name = "PATTERN")]
     pub(super) scratch: Vec<Scratch>,
     /// `--backend real` sets this flag of version 0.4

@@ -7,8 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use checker::text::printable;
 use hosts::image::health_check;
 use serde_json::{Map, Value, json};
+use testbed::notice;
 use testbed::paths::relative;
 use testbed::spec::system::{System, Template};
 
@@ -252,6 +254,11 @@ impl Converter<'_> {
         match (kind.as_str(), source) {
             ("tmpfs", _) => mounts.tmpfs.push(target.clone()),
             ("bind", Some(path)) => {
+                // Docker does the same, but nobody means to read an empty directory.
+                if volume.read_only && !Path::new(path).exists() {
+                    let path = printable(path);
+                    notice!("warning: {path} does not exist, so an empty directory is mounted");
+                }
                 mounts.volumes.push(format!("{}:{target}{mode}", self.path(path)))
             }
             ("volume", None) => mounts.volumes.push(format!("{target}{mode}")),

@@ -66,6 +66,27 @@ fn volume_loses_only_what_is_not_synced() {
     site.line("run loss.toml -s compose.yaml --seed 1").explains(3, &["/opt/appendonlydir"]);
 }
 
+/// Regression: with `..` in the path of the file, its mounts were empty directories.
+#[test]
+#[ignore = "long, needs images"]
+fn mounts_do_not_depend_on_how_the_file_is_named() {
+    let site = site(&["redis"]);
+    site.write("redis.conf", "maxclients 77");
+    site.write(
+        "compose.yaml",
+        "services:\n  db:\n    image: splitbrain-test/redis\n    ports: ['16379:6379']\n    \
+         command: redis-server /redis.conf --protected-mode no\n    \
+         volumes: ['./redis.conf:/redis.conf:ro', './typo:/typo:ro']",
+    );
+
+    let test = "redis-cli -p 16379 config get maxclients | grep 77";
+    site.shell(&format!(
+        "mkdir tests && cd tests && \
+         ../bin/splitbrain run no-faults --seed 1 -s ../compose.yaml -- sh -c '{test}'"
+    ))
+    .assert(0, &["typo does not exist"]);
+}
+
 /// The same script must pass under Docker, so that it states only what is true there.
 #[test]
 #[ignore = "long, needs images"]
