@@ -8,6 +8,7 @@ pub mod messages;
 pub mod patience;
 pub mod record;
 pub mod session;
+mod traffic;
 pub mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 pub use self::command::{QuietRequest, RunningCommand, TestCase, TestStatus};
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
+pub use self::traffic::{Traffic, Upstream};
 pub use crate::spec::scenario::Endpoint;
 use crate::spec::scenario::{DiskFault, Parameters, Pick, Point, Target};
 use crate::workload::Client;
@@ -141,6 +143,11 @@ pub trait Cluster: Send + Sync {
     /// The open TCP connections of a machine with others.
     fn connections(&self, _host: Endpoint) -> Vec<Connection> {
         Vec::new()
+    }
+
+    /// How the machines have used each other so far.
+    fn traffic(&self) -> Traffic {
+        Traffic::default()
     }
 
     /// Hosts that stopped by themselves, with the reasons.

@@ -295,7 +295,8 @@ impl<'a> Judge<'a> {
                 | Failure::OutOfReach { .. }
                 | Failure::Overloaded { .. }
                 | Failure::UnclearReply { .. }
-                | Failure::UnclearShutdown { .. },
+                | Failure::UnclearShutdown { .. }
+                | Failure::UnclearRecovery { .. },
             ) => true,
             _ => false,
         }

@@ -52,7 +52,7 @@ use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint, TestCase};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
 use crate::plan::{Goal, Plan};
-use crate::run::result::{Failure, RunResult, Shortfall};
+use crate::run::result::{Failure, LastCommand, RunResult, Shortfall};
 use crate::workload::{Client, Operations, WorkloadKind};
 
 /// Runs another plan on a cluster of its own, while no time passes in the present run.
@@ -79,8 +79,7 @@ pub struct Run {
     damaged: BTreeSet<Endpoint>,
     /// The tests that the commands have reported.
     tests: Vec<TestCase>,
-    /// The number of tests that the last command to pass has skipped.
-    skipped_tests: usize,
+    last_command: LastCommand,
     /// Faults that began late.
     notes: Vec<String>,
     /// What is known about data that the final reads lack.
@@ -102,7 +101,7 @@ impl Run {
             watchers: Arc::default(),
             counts: None,
             tests: Vec::new(),
-            skipped_tests: 0,
+            last_command: LastCommand::default(),
             damaged: BTreeSet::new(),
             notes: Vec::new(),
             shortfall: Mutex::default(),
@@ -180,7 +179,7 @@ impl Run {
                 let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
                 commands.drive(command, &self.plan, self.aside).await;
                 self.tests = commands.take_tests();
-                self.skipped_tests = commands.skipped_tests();
+                self.last_command = commands.take_last();
                 self.notes = commands.take_notes();
                 self.failures.extend(commands.finish().await);
             }
@@ -309,7 +308,7 @@ impl Run {
             shortfall: self.shortfall.into_inner(),
             waited: self.record.patience.longest_wait(),
             tests: self.tests,
-            skipped_tests: self.skipped_tests,
+            last_command: self.last_command,
             history,
             events,
             messages: self.record.align(messages),

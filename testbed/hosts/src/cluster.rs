@@ -39,7 +39,7 @@ use rand::rngs::StdRng;
 use testbed::cluster::patience::backoff;
 use testbed::cluster::{
     Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint, Roles,
-    RunningCommand, Unsupported,
+    RunningCommand, Traffic, Unsupported,
 };
 use testbed::problem::listed;
 use testbed::run::result::{Failure, Symptom};
@@ -105,8 +105,8 @@ struct State {
     shutdown_crashes: Vec<Failure>,
     /// Why the run cannot pass, if such a crash could have gone unseen.
     unclear_shutdown: Option<Failure>,
-    /// Hosts that have started more than once.
-    restarted: BTreeSet<Endpoint>,
+    /// Hosts that the end of a fault has started again, with the last time of that.
+    restarted: BTreeMap<Endpoint, Instant>,
     supervised: BTreeMap<Endpoint, Supervised>,
     has_started: bool,
     has_crashed_in_start_up: bool,
@@ -269,7 +269,7 @@ impl ServerCluster {
 
     /// Describes the hosts that run again after a fault, if there are any.
     fn describe_restarted(&self) -> Option<String> {
-        let mut restarted = self.state().restarted.clone();
+        let mut restarted = BTreeSet::from_iter(self.state().restarted.keys().copied());
         let states = self.hosts.states();
         restarted.retain(|host| states.get(host).is_some_and(|state| state.ended.is_none()));
 
@@ -453,6 +453,10 @@ impl Cluster for ServerCluster {
 
     fn connections(&self, host: Endpoint) -> Vec<Connection> {
         self.hosts.hardware().map(|hardware| hardware.connections(host)).unwrap_or_default()
+    }
+
+    fn traffic(&self) -> Traffic {
+        self.hosts.hardware().map(Hardware::traffic).unwrap_or_default()
     }
 
     async fn exited(&self) -> BTreeMap<Endpoint, String> {

@@ -59,7 +59,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
-use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
+use testbed::cluster::{
+    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
+};
 use testbed::run::RunAside;
 use testbed::run::result::{Failure, RunResult};
 use testbed::spec::scenario::LinkConditions;
@@ -234,6 +236,9 @@ pub(crate) trait Hardware: Sync {
 
     /// The open TCP connections of a machine with others.
     fn connections(&self, host: Endpoint) -> Vec<Connection>;
+
+    /// How the machines have used each other so far.
+    fn traffic(&self) -> Traffic;
 
     /// How to run another plan on other hardware of this kind.
     fn aside(&self) -> RunAside;

@@ -14,6 +14,7 @@
 //! | `journal.rs` | what was sent, and what became of it |
 //! | `middlebox.rs` | resets and holds of single connections |
 //! | `table.rs` | the list of a host's sockets |
+//! | `usage.rs` | which servers reply, and which connections programs hold |
 //! | `storm.rs` | the limit on the rate of messages |
 
 mod connection;
@@ -33,6 +34,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -55,6 +57,7 @@ pub use self::status::{Readiness, SocketError, Status, TcpState};
 pub use self::storm::MESSAGES_PER_SECOND_MAX;
 use self::storm::StormDetector;
 pub use self::table::SocketEntry;
+pub use self::usage::Upstream;
 use crate::{Flows, Link, Queue};
 
 /// A packet within a host arrives at once, and takes this much of its sender's time. Without that,
@@ -90,6 +93,7 @@ pub struct Network {
     flows: Flows<Ipv4Addr>,
     holds: Vec<Hold>,
     journal: Journal,
+    replies: BTreeMap<Upstream, u64>,
     captured: Option<Vec<(Duration, Packet)>>,
 }
 
@@ -252,6 +256,7 @@ impl Network {
         }
         if let Some(written) = written.filter(|_| from != to && self.hosts.contains_key(&to)) {
             let path = Path { from, to, source: local, destination: peer };
+            self.note_use(path, &written.content);
             self.note_write(path, written, segments.is_empty());
         }
 

@@ -34,6 +34,41 @@ while True:
             has_failed = True
 "#;
 
+/// A proxy with one connection for each host in its arguments, which it uses in turn. It replaces a
+/// connection after an error, unless its flaw keeps it from that for some seconds, or for ever.
+const POOL: &str = r#"
+import socket, sys, time
+server, (flaw, *hosts) = socket.create_server(("", 6379)), sys.argv[1:]
+pool, rests_until = [], 0
+
+def connect(host):
+    connection = socket.socket()
+    connection.connect_ex((host, 6379))
+    return connection
+
+def forward(request, host, connection):
+    if time.time() < rests_until:
+        return b"-ERR resting\r\n", connection
+    connection = connection or connect(host)
+    connection.sendall(request)
+    if not (reply := connection.recv(999)):
+        raise OSError
+    return reply, connection
+
+while True:
+    client = server.accept()[0]
+    while request := client.recv(999):
+        pool = pool or [(host, connect(host)) for host in hosts]
+        host, connection = pool.pop(0)
+        try:
+            reply, connection = forward(request, host, connection)
+        except OSError:
+            reply, connection = b"-ERR failed\r\n", None
+            rests_until = time.time() + {"none": 0, "rests": 25, "gives-up": 1e9}[flaw]
+        pool.append((host, connection))
+        client.sendall(reply)
+"#;
+
 /// Prints the result of each test that its arguments name.
 const TESTS: &str = r#"
 ask() { redis-cli -h web "$@" 2>&1; }
@@ -50,16 +85,27 @@ done
 exit $code
 "#;
 
-fn run(flags: &str, tests: &str) -> Ended {
+fn site() -> Site {
     let site = Site::new();
     site.write("system.toml", SYSTEM);
     site.write("proxy.py", PROXY);
     site.write("tests.sh", TESTS);
     site.write("outage.toml", "name = 'outage'\n[[fault]]\nat = '500ms'\nkill = 'db'\nfor = '3s'");
     site.write("reset.toml", "name = 'reset'\n[[fault]]\nat = '300ms'\nreset = 'clients'");
+    site
+}
 
+fn run(flags: &str, tests: &str) -> Ended {
     let scenario = if flags.contains("leaks") { "reset.toml" } else { "outage.toml" };
-    site.line(&format!("run {scenario} -s system.toml --seed 1 {flags} -- sh tests.sh {tests}"))
+    site().line(&format!("run {scenario} -s system.toml --seed 1 {flags} -- sh tests.sh {tests}"))
+}
+
+/// Runs a test of one request through [`POOL`], with its arguments. `fields` may add services.
+fn run_with_pool(arguments: &str, fields: &str) -> Ended {
+    let site = site();
+    site.write("pool.py", POOL);
+    site.write("system.toml", &(SYSTEM.replace("proxy.py {flaw}", arguments) + fields));
+    site.line("run outage.toml -s system.toml --seed 1 -- sh tests.sh alive")
 }
 
 #[test]
@@ -82,6 +128,50 @@ fn system_that_does_not_recover_fails() {
 fn what_an_interrupted_test_leaves_behind_is_no_failure() {
     run("", "untidy tidy").assert(0, &["not judged: untidy"]);
     run("", "untidy").explains(3, &[]);
+}
+
+/// Regression: a soak did not say that it had left out a test.
+#[test]
+#[ignore = "long, needs applications"]
+fn soak_names_the_tests_that_it_does_not_judge() {
+    let soak = site().line("soak outage.toml -s system.toml --runs 1 -- sh tests.sh untidy tidy");
+    assert!(soak.after("not judged ").ends_with("untidy"), "{}", soak.text);
+}
+
+/// Regression: the only test that needed the database was excused, so a broken system passed.
+#[test]
+#[ignore = "long, needs applications"]
+fn leftovers_do_not_excuse_a_server_that_is_no_longer_asked() {
+    run("--set flaw=gives-up", "true untidy").assert(3, &["db has not replied to n1"]);
+}
+
+/// Regression: the pauses doubled, so there were too few attempts to replace all connections.
+#[test]
+#[ignore = "long, needs applications"]
+fn pool_may_need_a_failed_request_for_each_connection() {
+    run_with_pool(&format!("pool.py none {}", "db ".repeat(100)), "").assert(0, &[]);
+}
+
+/// Regression: the one request after the faults went to the replica that had recovered.
+#[test]
+#[ignore = "long, needs applications"]
+fn each_replica_must_recover() {
+    let with_other = |flaw: &str| {
+        let replicas = format!(
+            "services.sound.run = 'exec python3 -S pool.py none db'\n\
+             services.other.run = 'exec python3 -S pool.py {flaw} db'"
+        );
+        run_with_pool("pool.py none other sound", &replicas)
+    };
+    with_other("none").assert(0, &[]);
+    with_other("gives-up").fails(&["exit_code"], &["attempts since the last fault"]);
+}
+
+/// Regression: the last pause ended long after `recovery_timeout`.
+#[test]
+#[ignore = "long, needs applications"]
+fn no_attempt_begins_after_the_deadline() {
+    run_with_pool("pool.py rests db", "").fails(&["exit_code"], &[]);
 }
 
 /// Regression: the interruptions of the control caused the same leak, so it was excused.

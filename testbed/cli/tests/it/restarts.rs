@@ -75,6 +75,26 @@ fn result_of_init_is_cached_by_its_inputs() {
         .assert(0, &["each run repeats the first start"]);
 }
 
+/// Regression: the run ended before the worker did.
+#[test]
+#[ignore = "long, needs applications"]
+fn worker_that_gives_up_soon_after_its_restart_fails_the_run() {
+    let site = Site::new();
+    site.write("kill.toml", "name = 'x'\nfault = [{ at = '500ms', kill = 'worker', for = '1s' }]");
+    site.write("test.sh", "redis-cli -h n1 ping && sleep 1");
+
+    for restart in ["no", "always"] {
+        let system = format!(
+            "nodes = 1\nrecovery_timeout = '20s'\nprocess = [{{ run = 'exec {REDIS}' }}]\n\
+             [services.worker]\nrestart = '{restart}'\n\
+             run = 'mkdir {{dir}}/data/lock && exec sleep 999; sleep 3; exit 1'"
+        );
+        site.write("system.toml", &system);
+        site.line("run kill.toml -s system.toml --seed 1 -- sh test.sh")
+            .fails(&["node_stopped"], &["worker"]);
+    }
+}
+
 const REDIS: &str = "redis-server --protected-mode no >/dev/null";
 
 /// Runs a server that `fault` takes down once. It first runs the commands of `prelude`.

@@ -84,6 +84,11 @@ impl Wait<'_> {
         Instant::now() >= self.give_up_at
     }
 
+    /// The time until it is over.
+    pub(crate) fn left(&self) -> Duration {
+        self.give_up_at.saturating_duration_since(Instant::now())
+    }
+
     pub(crate) fn is_half_over(&self) -> bool {
         Instant::now() + self.began.elapsed() >= self.give_up_at
     }
@@ -95,8 +100,7 @@ impl Wait<'_> {
 
     /// Sleeps until the next attempt.
     pub async fn pause(&self, shortest: Duration) {
-        let left = self.give_up_at.saturating_duration_since(Instant::now());
-        sleep(backoff(shortest, self.began.elapsed()).min(left.max(shortest))).await;
+        sleep(backoff(shortest, self.began.elapsed()).min(self.left().max(shortest))).await;
 
         let mut longest = self.patience.longest.lock();
         *longest = self.began.elapsed().max(*longest);

@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 
 use self::output::{FailedTest, Output};
 pub(super) use self::recovery::doubt_skips;
-use super::result::{Failure, Symptom};
+use super::result::{Failure, LastCommand, Symptom};
 use super::{RunAside, effect};
 use crate::cluster::record::{ClientId, RunRecorder};
 use crate::cluster::{Cluster, RunningCommand, TestCase, TestStatus};
@@ -62,8 +62,9 @@ pub(super) struct Commands<'a> {
     faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
     failures: Mutex<Vec<Failure>>,
     tests: Mutex<Vec<TestCase>>,
-    /// The number of tests that the last command to pass has skipped.
-    skipped: Mutex<usize>,
+    last: Mutex<LastCommand>,
+    /// The number of attempts to pass that have begun after the faults.
+    attempts_after_faults: Mutex<usize>,
     notes: Mutex<Vec<String>>,
     /// The session of each command whose outcome is `info`. It goes on as a new process of the
     /// history.
@@ -111,7 +112,8 @@ impl<'a> Commands<'a> {
             faults: join_all(results).boxed().shared(),
             failures: Mutex::default(),
             tests: Mutex::default(),
-            skipped: Mutex::default(),
+            last: Mutex::default(),
+            attempts_after_faults: Mutex::default(),
             notes: Mutex::default(),
             kills: Mutex::default(),
         }
@@ -127,7 +129,9 @@ impl<'a> Commands<'a> {
             Some(templates) => timeline::drive(self, templates.timeline(plan.seed)).await,
             None if plan.goal == Goal::Leftovers => {
                 self.interrupt(&command.words).await;
+                let before = self.cluster.traffic();
                 self.run(0, &command.words).await;
+                self.last.lock().answered = self.cluster.traffic().answered_since(&before);
             }
             None if plan.goal == Goal::LeftoversOnDisk => {
                 self.interrupt(&command.words).await;
@@ -267,7 +271,7 @@ impl<'a> Commands<'a> {
             }
         };
         self.tests.lock().extend(tests);
-        *self.skipped.lock() = skipped_by(command);
+        self.last.lock().skipped = skipped_by(command);
 
         let why = match failed {
             Some(test) => format!(
@@ -289,9 +293,9 @@ impl<'a> Commands<'a> {
         std::mem::take(&mut self.tests.lock())
     }
 
-    /// The number of tests that the last command to pass has skipped.
-    pub(super) fn skipped_tests(&self) -> usize {
-        *self.skipped.lock()
+    /// What else the last command has shown.
+    pub(super) fn take_last(&self) -> LastCommand {
+        std::mem::take(&mut self.last.lock())
     }
 
     /// What the output should say about how they were judged.
@@ -329,7 +333,11 @@ impl<'a> Commands<'a> {
         let lookup = unresolved.first().map_or(String::new(), |name| {
             format!(", after a lookup of {}, which is outside the run", printable(name))
         });
-        let how = format!("fails{calm} ({} at {time}){lookup}", ending(status));
+        let retries = match *self.attempts_after_faults.lock() {
+            0 | 1 => String::new(),
+            count => format!(", even after {count} attempts since the last fault"),
+        };
+        let how = format!("fails{calm} ({} at {time}){retries}{lookup}", ending(status));
         let junit = command.junit();
         let tests = junit.as_ref().map_or_else(|| output.failed_tests(), |all| output.explain(all));
         self.tests.lock().extend(junit.unwrap_or_else(|| output.listed_tests()));

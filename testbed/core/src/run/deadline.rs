@@ -15,7 +15,7 @@ use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::check::{Recovery, end_of};
-use crate::workload::{Check, Function};
+use crate::workload::{Check, Function, Judged};
 
 /// Violates `answers_again` if the system has recovered, but too late.
 pub(super) fn check(
@@ -27,7 +27,11 @@ pub(super) fn check(
     let Some(timeout) = scenario.workload.recovery_timeout else { return };
     let Some(healed_at) = FaultPeriods::of(&result.events).end() else { return };
     if scenario.command().is_some() && scenario.variant().recovery_timeout().is_some() {
-        let note = "recovery_timeout is not checked, since only the command sees its requests";
+        let note = if scenario.judged() == Some(Judged::AfterRecovery) {
+            "recovery_timeout counts from the command's first attempt after the faults"
+        } else {
+            "recovery_timeout is not checked, since only the command sees its requests"
+        };
         return report.notes.push(note.to_owned());
     }
 

@@ -16,16 +16,27 @@ use serde::Serialize;
 pub use self::failure::{Cause, Failure};
 use self::stacks::{Incidents, Stacks};
 pub use self::symptom::Symptom;
-use crate::cluster::TestCase;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;
+use crate::cluster::{TestCase, Upstream};
 use crate::name::Name;
 use crate::problem::listed;
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
 use crate::run::statistics::Statistics;
 use crate::workload::Check;
+
+/// What the last command of a run has shown, besides its exit code and its tests.
+#[derive(Clone, Debug, Default)]
+pub struct LastCommand {
+    /// The number of tests that it has skipped, named or not, if it has passed.
+    pub skipped: usize,
+    /// The tests whose failure does not count, since they can fail without faults.
+    pub not_judged: BTreeSet<String>,
+    /// In a control run: the upstreams that have replied meanwhile.
+    pub answered: BTreeSet<Upstream>,
+}
 
 /// Result of a run, before its history is checked.
 #[derive(Clone, Debug, Default)]
@@ -79,8 +90,8 @@ pub struct RunResult {
     pub shortfall: Option<Shortfall>,
     /// The tests that the commands of the workload have reported.
     pub tests: Vec<TestCase>,
-    /// The number of tests that the last command to pass has skipped, named or not.
-    pub skipped_tests: usize,
+    /// What else the last command has shown.
+    pub last_command: LastCommand,
     /// Whether the clients have sent anything to the servers. `None` if the backend cannot tell.
     pub has_contact: Option<bool>,
     /// The services whose leader was seen to change, once for each change.

@@ -195,7 +195,12 @@ fn discard_doubtful_verdicts(scenario: &Scenario, report: &mut SeedReport) {
     let says_all = |failure: &Failure| {
         let is_known = Symptom::Failed(failure.clone()).is_known(scenario);
         failure.is_of_command()
-            || matches!(failure, Failure::BadWorkload { .. } | Failure::NothingTested { .. })
+            || matches!(
+                failure,
+                Failure::BadWorkload { .. }
+                    | Failure::NothingTested { .. }
+                    | Failure::UnclearRecovery { .. }
+            )
             || (matches!(failure, Failure::Misbehaved { .. }) && !is_known)
     };
     if report.failures.iter().any(says_all) {

@@ -12,7 +12,7 @@ use testbed::spec::scenario::{DiskFault, FaultKind, LinkConditions};
 use testbed::spec::system::Restart;
 use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{POLL_INTERVAL, ServerCluster};
 use crate::error::Error;
@@ -168,7 +168,7 @@ impl ServerCluster {
     async fn start_again(&self, host: Endpoint) -> Result<(), Error> {
         self.call(move |hosts| hosts.start(host)).await?;
         self.state().faulty.remove(&host);
-        self.state().restarted.insert(host);
+        self.state().restarted.insert(host, Instant::now());
         self.reset_supervision(host);
         Ok(())
     }

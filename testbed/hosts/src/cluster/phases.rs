@@ -179,6 +179,11 @@ impl ServerCluster {
         let phases = async {
             run.workload(self.clone()).await;
             run.final_checks(&**self).await;
+
+            let wants_verdict = matches!(plan.goal, Goal::Verdict | Goal::Estimate);
+            if wants_verdict && run.failures.is_empty() && plan.scenario.promises().must_recover() {
+                run.failures.extend(self.watch_restarted(&run.record).await.err());
+            }
         };
         let broken = tokio::select! {
             biased;

@@ -9,10 +9,11 @@ use std::time::Duration;
 use checker::NodeEventKind;
 use checker::text::counted;
 use testbed::cluster::patience::{Wait, backoff};
+use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::run::result::Failure;
 use testbed::spec::system::Restart;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{POLL_INTERVAL, ServerCluster};
 use crate::host::State;
@@ -139,6 +140,22 @@ impl ServerCluster {
             wait.pause(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Waits until each host that a fault has restarted has run for long enough to count as well.
+    /// Otherwise a worker that gives up some seconds after its start would outlast the run. The
+    /// nodes that have answered the final reads need no such proof.
+    pub(super) async fn watch_restarted(&self, record: &RunRecorder) -> Result<(), Failure> {
+        let scenario = self.layout.scenario();
+        let mut restarted = self.state().restarted.clone();
+        if scenario.command().is_none() {
+            let serving = scenario.topology().scope().serving();
+            restarted.retain(|host, _| !serving.contains(host));
+        }
+
+        let Some(last_start) = restarted.into_values().max() else { return Ok(()) };
+        sleep_until(last_start + STABLE_AFTER).await;
+        self.wait_until_stable(&record.patience.wait()).await
     }
 
     /// Waits until the health checks of all containers pass.

@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::calls::{Calls, SeenCall};
-use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint};
+use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Upstream};
 use testbed::spec::scenario::{Call, Holds, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use world::network::Exchange;
 use world::network::journal::Path;
+use world::network::{self, Exchange};
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod hook;
@@ -81,6 +81,15 @@ impl Points {
             peer: *self.machines.get(&path.to)?,
             local: path.source,
             remote: path.destination,
+        })
+    }
+
+    /// An upstream with the names of its machines, if both belong to the run.
+    pub(crate) fn upstream(&self, used: network::Upstream) -> Option<Upstream> {
+        Some(Upstream {
+            client: *self.machines.get(&used.client)?,
+            server: *self.machines.get(&used.server)?,
+            port: used.port,
         })
     }
 

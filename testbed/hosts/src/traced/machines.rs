@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt as _;
-use testbed::cluster::{Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Unsupported};
+use testbed::cluster::{
+    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
+};
 use testbed::interrupt;
 use testbed::run::RunAside;
 use testbed::run::assertions::VARIABLE;
@@ -465,6 +467,20 @@ impl Hardware for Machines {
         let mut driver = self.driver.get();
         let paths = driver.tracer.network().connections(self.layout.ip(host));
         paths.filter_map(|path| self.points.connection(path)).collect()
+    }
+
+    fn traffic(&self) -> Traffic {
+        if !self.view.is_connected {
+            return Traffic::default();
+        }
+
+        let mut driver = self.driver.get();
+        let network = driver.tracer.network();
+        let named = |(used, count)| Some((self.points.upstream(used)?, count));
+        Traffic {
+            replies: network.replies().filter_map(named).collect(),
+            connections: network.held_connections().map(u64::from).collect(),
+        }
     }
 
     fn aside(&self) -> RunAside {

@@ -25,7 +25,7 @@ use super::{Config, Tally};
 use crate::finding::{Finding, MANIFEST, is_unfinished};
 
 /// Version of the directory's layout. It changes with every change of a file in it.
-const FORMAT: u32 = 10;
+const FORMAT: u32 = 11;
 
 const REPEATS: &str = "repeats.jsonl";
 

@@ -78,6 +78,9 @@ impl Tally {
         if let Some(sentence) = &self.judged {
             row("judged", sentence.clone());
         }
+        for (test, runs) in &self.not_judged {
+            row("not judged", format!("in {}: {test}", counted(*runs as usize, "run")));
+        }
         if !self.timeouts.is_empty() {
             let timeouts =
                 listed(self.timeouts.iter().map(|timeout| seconds(nanoseconds(*timeout))));

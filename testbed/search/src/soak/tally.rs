@@ -61,6 +61,8 @@ pub struct Tally {
     pub(super) assumes_timeout: bool,
     /// When the command of the workload had to pass, as a sentence.
     pub(super) judged: Option<String>,
+    /// The tests that have failed without counting, each with its number of runs.
+    pub(super) not_judged: BTreeMap<String, u64>,
     /// The time that a failover takes.
     pub failover: Option<Duration>,
     /// The factor by which the runs are stretched for that.
@@ -230,6 +232,11 @@ impl Tally {
             commands::passes(&trial.plan.scenario, trial.plan.seed, &result.history)
         {
             *self.commands.entry(name).or_default().get_or_insert(0) += passes;
+        }
+
+        for test in &result.last_command.not_judged {
+            let name = Redaction::of(&trial.plan.scenario).text(test);
+            *self.not_judged.entry(name).or_default() += 1;
         }
 
         for scheduled in &fired {

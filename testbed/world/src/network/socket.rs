@@ -13,6 +13,12 @@ use crate::Ticket;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SocketId(pub(super) u64);
 
+impl From<SocketId> for u64 {
+    fn from(id: SocketId) -> Self {
+        id.0
+    }
+}
+
 /// The address family of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Family {

@@ -328,6 +328,22 @@ fn nothing_remains_of_closed_sockets_whatever_was_lost() {
 }
 
 #[test]
+fn only_a_server_replies_and_a_broken_connection_is_held_until_it_is_closed() {
+    let Pair { mut network, client, server, .. } = pair(1);
+    let upstream = Upstream { client: CLIENT, server: SERVER, port: 80 };
+    network.send(client, b"request", None).unwrap();
+    assert_eq!(Vec::from_iter(network.replies()), [(upstream, 0)]);
+    network.send(server, b"reply", None).unwrap();
+    assert_eq!(Vec::from_iter(network.replies()), [(upstream, 1)]);
+
+    network.reset(network.exchange(client).unwrap().path);
+    network.wait(SECOND);
+    assert_eq!(Vec::from_iter(network.held_connections()), [client]);
+    network.close(client);
+    assert_eq!(network.held_connections().count(), 0);
+}
+
+#[test]
 fn a_broadcast_reaches_all_hosts_and_a_multicast_its_members() {
     let Pair { mut network, .. } = pair(1);
     let group: SocketAddr = "239.1.1.1:53".parse().unwrap();

@@ -11,7 +11,8 @@
 //! has no faults. The tests that fail after that are not judged.
 //!
 //! But a server may also leak something whenever a client goes away. A restart cures that, and
-//! keeps a row. If it cures a test, either may be the cause, and the run is inconclusive.
+//! keeps a row. If it cures a test, either may be the cause, and the run is inconclusive. So is a
+//! run in which such a test fails without reaching a server that it reaches in the control.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -24,7 +25,7 @@ use tokio::time::sleep;
 
 use super::output::Output;
 use super::{Attempt, Commands, End, LEAD_IN, file_name, mistake, shown, skipped_by};
-use crate::cluster::{Endpoint, ResolvedFault, ResolvedPoint, TestStatus};
+use crate::cluster::{Endpoint, ResolvedFault, ResolvedPoint, TestStatus, Upstream};
 use crate::fault_event::FaultEvent;
 use crate::nemesis::FaultResult;
 use crate::plan::{Goal, Plan};
@@ -60,6 +61,18 @@ struct Control {
     cured: BTreeSet<String>,
     /// Whether the command was interrupted at every one of its requests.
     is_complete: bool,
+    /// The upstreams that reply while the fragile tests fail.
+    answered: BTreeSet<Upstream>,
+}
+
+/// Who is to blame for the tests that fail after the faults.
+enum Conclusion {
+    /// The system, for all tests but these.
+    Blame { excused: BTreeSet<String> },
+    /// The tests themselves.
+    Excuse,
+    /// Either may be, for this reason.
+    Doubt(String),
 }
 
 impl Commands<'_> {
@@ -128,8 +141,7 @@ impl Commands<'_> {
         })
     }
 
-    /// Repeats the command until it passes, or `recovery_timeout` is over. Each process of a server
-    /// may need a failed request to drop its old connections.
+    /// Repeats the command until it passes, or `recovery_timeout` is over.
     async fn pass_again(
         &self,
         words: &[String],
@@ -137,10 +149,20 @@ impl Commands<'_> {
         aside: Option<RunAside>,
     ) {
         let wait = self.record.patience.wait();
+        let healed = self.cluster.traffic();
+        let mut old_connections = healed.connections.clone();
         let mut pause = PAUSE_MIN;
         loop {
-            let Some(attempt) = self.attempt(0, words, pending()).await else { return };
+            let Some(attempt) = self.attempt_at_each_replica(words).await else { return };
             let failed = failed_tests(&attempt);
+            let traffic = self.cluster.traffic();
+
+            // A server may need a failed request for each of its old connections, and can have any
+            // number of them. So an attempt that has made it close one costs no patience.
+            let held_before = old_connections.len();
+            old_connections.retain(|id| traffic.connections.contains(id));
+            let has_closed_some = old_connections.len() < held_before;
+
             if failed.is_empty() {
                 // Many tests skip themselves while the system is unavailable.
                 let skipped = skipped_by(&*attempt.command);
@@ -149,32 +171,55 @@ impl Commands<'_> {
                         self.judge(attempt);
                         return;
                     }
-                    count if wait.is_over() => return self.miss_tests(attempt, count),
+                    count if wait.is_over() && !has_closed_some => {
+                        return self.doubt(attempt, describe_skips(words, count));
+                    }
                     _ => {}
                 }
-            } else if pause > PAUSE_MIN || wait.is_over() {
+            } else if !has_closed_some && (pause > PAUSE_MIN || wait.is_over()) {
                 // The control is costly, so one failure is not enough to ask it.
-                match aside.and_then(|run| self.control(run)) {
+                let conclusion = match aside.and_then(|run| self.control(run)) {
                     Some(control) => {
-                        let excused = control.excused(&failed, interrupted);
-                        if excused == failed && !failed.is_disjoint(&control.cured) {
-                            return self.suspect_leak(attempt, &(&failed & &control.cured));
-                        }
-                        if excused == failed {
-                            return self.excuse(attempt, &excused);
-                        }
-                        if wait.is_over() || !failed.is_disjoint(&control.broken) {
-                            return self.blame(attempt, &excused);
-                        }
+                        let answered = traffic.answered_since(&healed);
+                        let silent = control.silent_upstream(&answered, &self.record.lost());
+                        control.conclude(&failed, interrupted, silent, wait.is_over())
                     }
-                    None if wait.is_over() => return self.doubt(attempt),
+                    None => wait.is_over().then(|| Conclusion::Doubt(describe_no_control(words))),
+                };
+                match conclusion {
+                    Some(Conclusion::Blame { excused }) => return self.blame(attempt, &excused),
+                    Some(Conclusion::Excuse) => return self.excuse(attempt, &failed),
+                    Some(Conclusion::Doubt(why)) => return self.doubt(attempt, why),
                     None => {}
                 }
             }
 
             self.pass_over(attempt);
-            wait.pause(pause).await;
-            pause *= 2;
+            if !has_closed_some {
+                wait.pause(pause.min(wait.left())).await;
+                pause *= 2;
+            }
+        }
+    }
+
+    /// Makes an attempt to pass. A short command may pass at one replica while another is broken.
+    /// So it is repeated until it fails or each replica has replied, but at most once for each.
+    async fn attempt_at_each_replica<'w>(&self, words: &'w [String]) -> Option<Attempt<'w>> {
+        *self.attempts_after_faults.lock() += 1;
+        let before = self.cluster.traffic();
+
+        let mut passes = 0;
+        loop {
+            let attempt = self.attempt(0, words, pending()).await?;
+            if !failed_tests(&attempt).is_empty() {
+                return Some(attempt);
+            }
+
+            passes += 1;
+            if passes >= self.cluster.traffic().partly_used_replicas(&before) {
+                return Some(attempt);
+            }
+            self.pass_over(attempt);
         }
     }
 
@@ -208,6 +253,7 @@ impl Commands<'_> {
         if tests.iter().any(|test| test.status == TestStatus::Passed) || output.counts_a_pass() {
             let note = format!("not judged: {}, which can fail {why}", listed(excused));
             self.notes.lock().push(note);
+            self.last.lock().not_judged.clone_from(excused);
             self.tests.lock().extend(tests);
             return self.complete(attempt, &Completion::ok(checker::Value::Null));
         }
@@ -221,36 +267,10 @@ impl Commands<'_> {
         self.pass_over(attempt);
     }
 
-    /// Ends a run whose failed tests depend on something in the memory of a server.
-    fn suspect_leak(&self, attempt: Attempt<'_>, cured: &BTreeSet<String>) {
-        let what = format!(
-            "after an interrupted run of the command, {} fails until the servers are restarted; \
-             either a server leaks something when a client goes away, or it keeps the data of a \
-             test in memory; mend the server, or let each test use data of its own{}",
-            listed(cured),
-            Output::new(&attempt.command.output()).end()
-        );
-        self.failures.lock().push(Failure::NothingTested { what });
-        self.pass_over(attempt);
-    }
-
-    /// Ends a run whose command passes, but only because it skips more tests than without faults.
-    fn miss_tests(&self, attempt: Attempt<'_>, count: usize) {
-        let output = Output::new(&attempt.command.output());
-        let what = describe_skips(attempt.words, count) + &output.end();
-        self.failures.lock().push(Failure::NothingTested { what });
-        self.pass_over(attempt);
-    }
-
-    /// Ends a run in real time, which has no control.
-    fn doubt(&self, attempt: Attempt<'_>) {
-        let what = format!(
-            "{} fails after the faults, perhaps for what its earlier runs have left behind; \
-             virtual time can tell{}",
-            shown(attempt.words),
-            Output::new(&attempt.command.output()).end()
-        );
-        self.failures.lock().push(Failure::NothingTested { what });
+    /// Ends a run in which either the system has not recovered, or its tests are to blame.
+    fn doubt(&self, attempt: Attempt<'_>, why: String) {
+        let what = why + &Output::new(&attempt.command.output()).end();
+        self.failures.lock().push(Failure::UnclearRecovery { what });
         self.pass_over(attempt);
     }
 
@@ -267,13 +287,14 @@ impl Commands<'_> {
             let stops = result.history.iter().filter(|event| event.kind == EventKind::Info);
             let is_complete = stops.count() <= EACH_REQUEST_UP_TO as usize;
             let fragile = &failed_in(&result, program) - &broken;
+            let answered = result.last_command.answered;
 
             let mut cured = fragile.clone();
             if !cured.is_empty() {
                 let result = run(&Plan { goal: Goal::LeftoversOnDisk, ..plain.clone() });
                 cured = &cured - &failed_in(&result, program);
             }
-            Some(Control { broken, fragile, cured, is_complete })
+            Some(Control { broken, fragile, cured, is_complete, answered })
         };
         KNOWN.lock().entry(key).or_insert_with(compute).clone()
     }
@@ -330,6 +351,27 @@ impl Commands<'_> {
 }
 
 impl Control {
+    /// Decides who is to blame for some failed tests. `None` if another attempt may tell more.
+    fn conclude(
+        &self,
+        failed: &BTreeSet<String>,
+        interrupted: &BTreeSet<String>,
+        silent: Option<Upstream>,
+        is_last_attempt: bool,
+    ) -> Option<Conclusion> {
+        let excused = self.excused(failed, interrupted);
+        if excused != *failed {
+            let is_final = is_last_attempt || !failed.is_disjoint(&self.broken);
+            return is_final.then_some(Conclusion::Blame { excused });
+        }
+        if !failed.is_disjoint(&self.cured) {
+            return Some(Conclusion::Doubt(describe_leak(&(failed & &self.cured))));
+        }
+
+        let Some(silent) = silent else { return Some(Conclusion::Excuse) };
+        is_last_attempt.then(|| Conclusion::Doubt(describe_silence(failed, silent)))
+    }
+
     /// Those of some failed tests for which the system may not be to blame.
     fn excused(
         &self,
@@ -345,6 +387,19 @@ impl Control {
         };
         failed.iter().filter(is_excused).cloned().collect()
     }
+
+    /// An upstream that replies in the control, but is not among those that have `answered` in a
+    /// run. Leftovers do not explain that. Any replica will do, and `lost` nodes ask nobody.
+    fn silent_upstream(
+        &self,
+        answered: &BTreeSet<Upstream>,
+        lost: &BTreeSet<u64>,
+    ) -> Option<Upstream> {
+        self.answered.iter().copied().find(|usual| {
+            let is_lost = usual.client.node().is_some_and(|node| lost.contains(&node));
+            !is_lost && !answered.iter().any(|one| one.is_like(*usual))
+        })
+    }
 }
 
 /// Doubts the pass of a run in real time whose command has skipped more tests after the recovery
@@ -358,9 +413,9 @@ pub(in crate::run) fn doubt_skips(
         return None;
     }
 
-    let count = further_skips(scenario, result.skipped_tests, run);
+    let count = further_skips(scenario, result.last_command.skipped, run);
     let words = &scenario.command()?.words;
-    (count > 0).then(|| Failure::NothingTested { what: describe_skips(words, count) })
+    (count > 0).then(|| Failure::UnclearRecovery { what: describe_skips(words, count) })
 }
 
 /// By how many `skipped` exceeds the number of tests that the command skips without faults.
@@ -377,7 +432,7 @@ fn further_skips(
     let compute = || {
         let result = run(&plain);
         let has_failed = result.failures.iter().any(Failure::is_of_command);
-        (!has_failed).then_some(result.skipped_tests)
+        (!has_failed).then_some(result.last_command.skipped)
     };
     let usual = *KNOWN.lock().entry(key).or_insert_with(compute);
     usual.map_or(0, |usual| skipped.saturating_sub(usual))
@@ -389,6 +444,36 @@ fn describe_skips(words: &[String], count: usize) -> String {
          recovered; let a test fail if the system is unavailable",
         shown(words),
         counted(count, "test")
+    )
+}
+
+fn describe_leak(cured: &BTreeSet<String>) -> String {
+    format!(
+        "after an interrupted run of the command, {} fails until the servers are restarted; either \
+         a server leaks something when a client goes away, or it keeps the data of a test in \
+         memory; mend the server, or let each test use data of its own",
+        listed(cured)
+    )
+}
+
+fn describe_silence(
+    failed: &BTreeSet<String>,
+    Upstream { client, server, .. }: Upstream,
+) -> String {
+    format!(
+        "{} can fail for what earlier runs of the command have left behind, but {server} has not \
+         replied to {client} since the faults, so the system may not have recovered; let each test \
+         use data of its own",
+        listed(failed)
+    )
+}
+
+/// A run in real time cannot make a control.
+fn describe_no_control(words: &[String]) -> String {
+    format!(
+        "{} fails after the faults, perhaps for what its earlier runs have left behind; virtual \
+         time can tell",
+        shown(words)
     )
 }
 

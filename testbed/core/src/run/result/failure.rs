@@ -111,6 +111,12 @@ pub enum Failure {
         /// The host, the reason, and the remedy.
         what: String,
     },
+    /// A command has not passed after the faults as it does without them, and either the system or
+    /// its tests may be to blame.
+    UnclearRecovery {
+        /// The tests, both explanations, and the remedy.
+        what: String,
+    },
     /// Every fault that the seed has drawn was skipped.
     NoDrawnFault {
         /// Their number.
@@ -286,6 +292,7 @@ impl Failure {
             | Self::MayBeStuck { .. }
             | Self::UnclearReply { .. }
             | Self::UnclearShutdown { .. }
+            | Self::UnclearRecovery { .. }
             | Self::CommandMissedFaults { .. }
             | Self::NothingTested { .. }
             | Self::StepMissed { .. } => true,
@@ -410,6 +417,7 @@ impl Failure {
             Self::MayBeStuck { .. } => "may be stuck",
             Self::UnclearReply { .. } => "unclear reply",
             Self::UnclearShutdown { .. } => "unclear shutdown",
+            Self::UnclearRecovery { .. } => "unclear recovery",
             Self::Invariant { .. } => "an invariant is broken",
             Self::Panicked { message } => {
                 let place = message.rsplit_once(" (").map(|(_, place)| place);
@@ -479,6 +487,7 @@ impl Failure {
             | Self::MayBeStuck { what }
             | Self::UnclearReply { what }
             | Self::UnclearShutdown { what }
+            | Self::UnclearRecovery { what }
             | Self::Unfinished { what } => what.clone(),
             Self::NodeStopped { node, why } => format!("{node} stopped by itself: {why}"),
             Self::NodeKeptRunning { node, what } => {
