@@ -34,10 +34,11 @@ while True:
             has_failed = True
 "#;
 
-/// A proxy with one connection for each host in its arguments, which it uses in turn. It replaces a
-/// connection after an error, unless its flaw keeps it from that for some seconds, or for ever.
+/// A proxy for `PING`, with one connection for each host in its arguments, which it uses in turn.
+/// It replaces a connection after an error, unless its flaw delays that, or prevents it.
 const POOL: &str = r#"
 import socket, sys, time
+PING = b"ping\r\n"
 server, (flaw, *hosts) = socket.create_server(("", 6379)), sys.argv[1:]
 pool, rests_until = [], 0
 
@@ -46,22 +47,22 @@ def connect(host):
     connection.connect_ex((host, 6379))
     return connection
 
-def forward(request, host, connection):
+def forward(host, connection):
     if time.time() < rests_until:
         return b"-ERR resting\r\n", connection
     connection = connection or connect(host)
-    connection.sendall(request)
-    if not (reply := connection.recv(999)):
+    connection.sendall(PING)
+    if not (reply := connection.makefile("rb").readline()):
         raise OSError
     return reply, connection
 
 while True:
     client = server.accept()[0]
-    while request := client.recv(999):
+    for _ in filter(PING.__eq__, client.makefile("rb")):
         pool = pool or [(host, connect(host)) for host in hosts]
         host, connection = pool.pop(0)
         try:
-            reply, connection = forward(request, host, connection)
+            reply, connection = forward(host, connection)
         except OSError:
             reply, connection = b"-ERR failed\r\n", None
             rests_until = time.time() + {"none": 0, "rests": 25, "gives-up": 1e9}[flaw]
@@ -134,7 +135,8 @@ fn what_an_interrupted_test_leaves_behind_is_no_failure() {
 #[test]
 #[ignore = "long, needs applications"]
 fn soak_names_the_tests_that_it_does_not_judge() {
-    let soak = site().line("soak outage.toml -s system.toml --runs 1 -- sh tests.sh untidy tidy");
+    let flags = "-s system.toml --seed 1 --runs 3";
+    let soak = site().line(&format!("soak outage.toml {flags} -- sh tests.sh untidy tidy"));
     assert!(soak.after("not judged ").ends_with("untidy"), "{}", soak.text);
 }
 
