@@ -85,14 +85,25 @@ pub trait Engine: Send + Sync {
         engine_bytes
     }
 
-    /// Upper estimate of the bytes of old data that a batch with this many pairs and bytes copies,
-    /// beyond [`rewrite_bytes`](Self::rewrite_bytes). It must not block.
-    fn copied_bytes(&self, _engine_bytes: u64, _pairs: u64, _batch_bytes: u64) -> u64 {
+    /// Upper estimate of the bytes of old data that a batch copies, beyond
+    /// [`rewrite_bytes`](Self::rewrite_bytes). It must not block.
+    fn copied_bytes(&self, _engine_bytes: u64, _batch: BatchSize) -> u64 {
         0
     }
 
     /// Closes an engine that has failed, for one whose `drop` could then block.
     fn abandon(self: Box<Self>) {}
+}
+
+/// Size of a batch that an engine will get.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BatchSize {
+    /// Number of its changes.
+    pub pairs: u64,
+    /// Size in bytes of all keys.
+    pub key_bytes: u64,
+    /// Size in bytes of all keys and values.
+    pub bytes: u64,
 }
 
 /// Result of [`Engine::reclaim`].

@@ -27,7 +27,7 @@ use bytes::Bytes;
 use kv_core::migration::{SlotChange, SlotTable};
 use kv_core::{Entry, LogEpochs, Operation, ShardId, Version};
 
-use crate::engine::{self, Engine, EngineError, EngineKind};
+use crate::engine::{self, BatchSize, Engine, EngineError, EngineKind};
 use crate::fs::FileSystem;
 
 mod copy;
@@ -149,6 +149,8 @@ pub struct Store {
     /// Incremented before the engine's content changes, so that a [`View`] notices it.
     changes: Arc<AtomicU64>,
     applied: Applied,
+    /// Size of the last applied key, as a guess for the keys that follow.
+    last_key_bytes: u64,
     /// The states of the slots by the applied log.
     slots: SlotTable,
     /// Position that the engine has reached.
@@ -183,6 +185,7 @@ impl Store {
             frozen: None,
             changes: Arc::default(),
             applied: durable.applied(),
+            last_key_bytes: 0,
             slots: durable.slots.clone(),
             durable,
             poisoned: None,
@@ -255,6 +258,7 @@ impl Store {
 
             let stored = StoredValue { version: entry.version, shard: None, value };
             active.set(rows::row_key(key), stored);
+            self.last_key_bytes = key.len() as u64;
         }
 
         self.applied = Applied { version: end.version, chain: batch.chain };
@@ -349,10 +353,16 @@ impl Store {
     /// Upper estimate of the bytes by which the next checkpoints grow the engine's files, which now
     /// have `engine_bytes`. `unapplied` is the number of further rows that are on their way.
     pub(crate) fn checkpoint_growth(&self, engine_bytes: u64, unapplied: u64) -> u64 {
-        let tables = self.frozen.iter().chain([&self.active]);
-        let rows = unapplied + tables.map(|table| table.row_count()).sum::<u64>();
-        let bytes = self.unwritten_bytes();
-        ENGINE_FACTOR * bytes + self.engine.copied_bytes(engine_bytes, rows, bytes)
+        let mut batch = BatchSize {
+            pairs: unapplied,
+            key_bytes: unapplied * self.last_key_bytes,
+            bytes: self.unwritten_bytes(),
+        };
+        for table in self.frozen.iter().chain([&self.active]) {
+            batch.pairs += table.row_count();
+            batch.key_bytes += table.key_bytes();
+        }
+        ENGINE_FACTOR * batch.bytes + self.engine.copied_bytes(engine_bytes, batch)
     }
 
     /// Whether the engine may have rows of slots that were cleared. Checkpoints remove them.

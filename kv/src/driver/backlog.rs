@@ -145,7 +145,9 @@ impl Driver {
         };
 
         let is_writer = self.replica.role_of().is_some();
-        if is_writer && (self.backlog.is_too_long_for(&write) || self.waits_for_job()) {
+        let must_wait =
+            || self.backlog.is_too_long_for(&write) || self.waits_for_space(&write.operation);
+        if is_writer && must_wait() {
             self.perform_reply(request, Outcome::Fail(Refusal::Busy));
         } else if !is_writer || self.claim_space(&write.operation) {
             self.backlog.writes.push(request, write.client, write.bytes(), write);

@@ -15,6 +15,7 @@ use kv_core::{Body, Epoch, Message, NodeId, Operation};
 use tokio::time::Instant;
 
 use super::Driver;
+use crate::engine::BatchSize;
 use crate::message::PeerMessage;
 use crate::store::{ENGINE_FACTOR, Reserve};
 use crate::wal::operation_bytes;
@@ -168,14 +169,46 @@ impl Driver {
         self.jobs.is_busy && has_backlog && !self.space.allows(values)
     }
 
+    /// Whether a client's write must wait for a job that runs, or is about to.
+    pub(super) fn waits_for_space(&self, write: &Operation) -> bool {
+        if self.waits_for_job() {
+            return true;
+        }
+        if has_values(write) || self.space.allows(Purpose::Value) {
+            return false;
+        }
+
+        // A job may use the reserve, and returns it at its end. A client that got `DiskFull` for a
+        // delete would give up.
+        if self.jobs.is_busy {
+            return !self.space_after(write).allows(Purpose::Delete);
+        }
+
+        // Many deletes can arrive before their checkpoint begins.
+        self.space.is_worth_a_checkpoint()
+            && self.space.owed > self.space.room(Purpose::Delete) / 4
+            && self.space.after_checkpoint(self.store.unwritten_bytes()).is_some()
+    }
+
     /// Sets space aside for a client's write. Returns whether the last check found enough.
     pub(super) fn claim_space(&mut self, write: &Operation) -> bool {
-        let after = self.space.after(operation_bytes(write) as u64);
+        let after = self.space_after(write);
         let fits = after.allows(if has_values(write) { Purpose::Value } else { Purpose::Delete });
         if fits {
             self.space = after;
         }
         fits
+    }
+
+    /// The space after a client's write. Most of what a delete takes is what the engine copies.
+    fn space_after(&self, write: &Operation) -> Space {
+        let bytes = operation_bytes(write) as u64;
+        let mut after = self.space.after(bytes);
+        if let Operation::Delete { key } = write {
+            let batch = BatchSize { pairs: 1, key_bytes: key.len() as u64, bytes };
+            after.owed += self.store.engine().copied_bytes(self.engine_bytes, batch);
+        }
+        after
     }
 
     /// Whether a message carries data that the disk has no space for. The writer sends it again.

@@ -21,7 +21,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Change, Engine, EngineError, Pair, Reclaimed};
+use super::{BatchSize, Change, Engine, EngineError, Pair, Reclaimed};
 
 /// Key of the digest. All other keys sort before it.
 const DIGEST_KEY: &[u8] = b"\xFF\xFFdigest";
@@ -148,8 +148,8 @@ impl Engine for Guard {
         self.engine().rewrite_bytes(engine_bytes)
     }
 
-    fn copied_bytes(&self, engine_bytes: u64, pairs: u64, batch_bytes: u64) -> u64 {
-        self.engine().copied_bytes(engine_bytes, pairs, batch_bytes)
+    fn copied_bytes(&self, engine_bytes: u64, batch: BatchSize) -> u64 {
+        self.engine().copied_bytes(engine_bytes, batch)
     }
 }
 

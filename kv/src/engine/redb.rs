@@ -35,7 +35,7 @@ use redb::{
 };
 
 use self::blocks::{Blocks, Usage};
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
+use super::{BatchSize, Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed};
 use crate::fs::files::{UNFINISHED, exists};
 use crate::fs::{Context as _, DiskSpace, File, FileSystem, FsError};
 
@@ -49,6 +49,10 @@ const COMPACT_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 
 /// Free space in bytes that a compaction leaves, for the start of the node.
 const COMPACT_FREE_MIN: u64 = 512 * 1024;
+
+/// Size in bytes of a child in a branch page, without its key: a page number, a checksum and the end
+/// of the key.
+const BRANCH_ENTRY_BYTES: u64 = 28;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
@@ -319,9 +323,21 @@ impl Engine for RedbEngine {
         0
     }
 
-    /// The tree copies a whole page for each changed pair, however small.
-    fn copied_bytes(&self, engine_bytes: u64, pairs: u64, _: u64) -> u64 {
-        engine_bytes.min(pairs * blocks::BLOCK_BYTES)
+    /// The tree copies each page on the path to a changed pair, but none twice. Long keys make its
+    /// pages larger, and the paths longer.
+    fn copied_bytes(&self, engine_bytes: u64, batch: BatchSize) -> u64 {
+        let entry_bytes = batch.key_bytes / batch.pairs.max(1) + BRANCH_ENTRY_BYTES;
+        let page_bytes = (2 * entry_bytes).next_power_of_two().max(blocks::BLOCK_BYTES);
+        // A page that was just split is half full.
+        let fanout = (page_bytes / entry_bytes / 2).max(2);
+
+        let mut copied = 0;
+        let mut level_bytes = engine_bytes;
+        while level_bytes >= page_bytes {
+            copied += level_bytes.min(batch.pairs * page_bytes);
+            level_bytes /= fanout;
+        }
+        copied.min(engine_bytes)
     }
 }
 
@@ -333,6 +349,39 @@ mod tests {
     fn change(number: u32, value: Option<Bytes>) -> Change {
         let key = Bytes::copy_from_slice(&number.to_be_bytes());
         Change { key, value }
+    }
+
+    /// Regression: with long keys, a checkpoint took several times the space that was set aside.
+    #[test]
+    fn a_batch_copies_about_what_was_estimated() {
+        const PAIRS: u64 = 20;
+        /// What redb writes for any commit, such as the list of free pages. The reserve covers it.
+        const COMMIT_BYTES: u64 = 64 * 1024;
+
+        for (key_bytes, count) in [(8, 50_000), (300, 10_000), (1500, 3000), (4096, 1000)] {
+            // A common prefix keeps the tree from shortening the keys of its branches.
+            let change = |number: u64, value| {
+                let scattered = number * 7919 % count;
+                Change { key: format!("{scattered:key_bytes$}").into(), value }
+            };
+            let value = Bytes::from_static(&[7; 20]);
+
+            let files: Arc<dyn FileSystem> = Arc::new(MemoryFileSystem::default());
+            let engine = RedbEngine::open(EngineConfig::default(), &files, "data").unwrap();
+            engine.write((0..count).map(|n| change(n, Some(value.clone()))).collect()).unwrap();
+            // Without free pages, each copy makes the file larger.
+            engine.reclaim(0).unwrap();
+            let before = engine.bytes_on_disk().unwrap();
+
+            engine.write((0..PAIRS).map(|n| change(n, Some(value.clone()))).collect()).unwrap();
+            let copied = engine.bytes_on_disk().unwrap() - before;
+
+            let key_bytes = PAIRS * key_bytes as u64;
+            let size = BatchSize { pairs: PAIRS, key_bytes, bytes: key_bytes + PAIRS * 20 };
+            let estimate = engine.copied_bytes(before, size);
+            assert!(copied <= estimate + COMMIT_BYTES, "{size:?}: {copied} of {estimate} bytes");
+            assert!(estimate <= 3 * copied, "{size:?}: only {copied} of {estimate} bytes");
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use sled::{Batch, Config, Db};
 
-use super::{Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed, changes};
+use super::{BatchSize, Change, Engine, EngineConfig, EngineError, Page, Pair, Reclaimed, changes};
 use crate::fs::DiskSpace;
 
 /// Timeout for the end of an earlier instance's threads.
@@ -313,8 +313,8 @@ impl Engine for SledEngine {
     /// sled copies a page when it merges its changes and when it splits it, and frees the copies
     /// only after the batch. The batch itself is saved, too. In a large engine all that fits into
     /// `rewrite_bytes`.
-    fn copied_bytes(&self, engine_bytes: u64, _: u64, batch_bytes: u64) -> u64 {
-        (3 * batch_bytes).saturating_sub(engine_bytes)
+    fn copied_bytes(&self, engine_bytes: u64, batch: BatchSize) -> u64 {
+        (3 * batch.bytes).saturating_sub(engine_bytes)
     }
 
     fn abandon(self: Box<Self>) {

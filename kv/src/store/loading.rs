@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{ENGINE_FACTOR, Reserve, StoreError, rows};
-use crate::engine::{Change, Engine};
+use crate::engine::{BatchSize, Change, Engine};
 use crate::fs::FileSystem;
 
 /// Size in bytes of a batch when a snapshot is loaded into an engine.
@@ -63,13 +63,15 @@ impl<'a> Loader<'a> {
     fn fitting_pairs(&self) -> usize {
         let room = self.reserve.room(self.file_system);
 
-        let mut bytes = 0;
-        let fits = |(pairs, change): &(u64, &Change)| {
-            bytes += bytes_of(change) as u64;
+        let mut batch = BatchSize::default();
+        let fits = |change: &&Change| {
+            batch.pairs += 1;
+            batch.key_bytes += change.key.len() as u64;
+            batch.bytes += bytes_of(change) as u64;
             // The pairs come in order, so a batch touches almost no old data, as in a new engine.
-            ENGINE_FACTOR * bytes + self.engine.copied_bytes(0, *pairs, bytes) <= room
+            ENGINE_FACTOR * batch.bytes + self.engine.copied_bytes(0, batch) <= room
         };
-        (1..).zip(&self.changes).take_while(fits).count()
+        self.changes.iter().take_while(fits).count()
     }
 
     /// Writes the last batch. Returns the number of all pairs.
@@ -121,8 +123,8 @@ mod tests {
             Ok(0)
         }
 
-        fn copied_bytes(&self, _: u64, _: u64, batch_bytes: u64) -> u64 {
-            3 * batch_bytes
+        fn copied_bytes(&self, _: u64, batch: BatchSize) -> u64 {
+            3 * batch.bytes
         }
     }
 

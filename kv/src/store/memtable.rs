@@ -26,6 +26,7 @@ pub(super) struct MemTable {
     log_bytes: u64,
     memory_bytes: u64,
     row_count: u64,
+    key_bytes: u64,
 }
 
 impl MemTable {
@@ -71,12 +72,18 @@ impl MemTable {
             self.memory_bytes -= ROW_OVERHEAD_BYTES + key_bytes as u64 + value_bytes(&before);
         } else {
             self.row_count += 1;
+            self.key_bytes += key_bytes as u64;
         }
     }
 
     /// Number of different rows that were set, including those of slots that were cleared since.
     pub(super) fn row_count(&self) -> u64 {
         self.row_count
+    }
+
+    /// Size in bytes of the keys of those rows.
+    pub(super) fn key_bytes(&self) -> u64 {
+        self.key_bytes
     }
 
     /// Size in bytes of the log that was applied to it.

@@ -13,6 +13,7 @@ use kv::client::{Client, ClientConfig};
 use kv::error::ClientError;
 use kv::request::Reply;
 use kv::status::ProblemKind;
+use kv_core::limits::KEY_BYTES_MAX;
 use kv_core::{Level, Outcome, Refusal};
 
 use crate::disk_full::in_namespace;
@@ -102,8 +103,12 @@ impl Load {
         let capacity = self.keys.len();
         eventually(async || self.reports_full_disk().await).await;
 
+        // A full disk keeps 256 tombstones. With the longest keys, they take a third of this one.
+        let regained =
+            if self.key_bytes < KEY_BYTES_MAX { capacity * 3 / 4 } else { capacity * 3 / 5 };
+
         self.delete(capacity / 2).await;
-        self.fill(capacity * 3 / 4).await;
+        self.fill(regained).await;
         for key in &self.keys {
             let read = self.client.get(key.clone(), Level::Lease).await;
             assert_matches!(read, Outcome::Ok(Reply { value: Some(value), .. }) if value == self.value);
@@ -112,7 +117,7 @@ impl Load {
         let refilled = self.keys.len();
         self.delete(refilled).await;
         eventually(async || !self.reports_full_disk().await).await;
-        self.fill(capacity * 3 / 4).await;
+        self.fill(regained).await;
         eprintln!("the disk held {capacity}, {refilled} and {} keys", self.keys.len());
     }
 }
@@ -159,6 +164,14 @@ async fn deletes_free_the_disk_of_rocksdb() {
 #[ignore = "nightly, needs user namespaces"]
 async fn deletes_of_small_values_and_long_keys_free_the_disk() {
     check_one_node("redb", 1500, 1).await;
+}
+
+/// Regression: such keys make a deep tree, and the checkpoint of their deletes took all of the
+/// reserve.
+#[tokio::test]
+#[ignore = "nightly, needs user namespaces"]
+async fn deletes_of_the_longest_keys_free_the_disk() {
+    check_one_node("redb", KEY_BYTES_MAX, 1).await;
 }
 
 #[tokio::test]
