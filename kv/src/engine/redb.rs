@@ -50,8 +50,8 @@ const COMPACT_BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
 /// Free space in bytes that a compaction leaves, for the start of the node.
 const COMPACT_FREE_MIN: u64 = 512 * 1024;
 
-/// Size in bytes of a child in a branch page, without its key: a page number, a checksum and the end
-/// of the key.
+/// Size in bytes of a child in a branch page, without its key: a page number, a checksum and the
+/// end of the key.
 const BRANCH_ENTRY_BYTES: u64 = 28;
 
 type Snapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
