@@ -12,6 +12,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// Longest delay that a limited link makes up for. On a busy machine each sleep ends late, and the
+/// link would otherwise have a fraction of its bandwidth.
+const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 
 /// Running proxy. It stops when this handle is dropped.
 pub(crate) struct Proxy {
@@ -27,16 +32,24 @@ struct Wire {
     /// Zero for no limit.
     bytes_per_second: AtomicU64,
     carried: AtomicU64,
-    /// The connections take turns.
-    turn: tokio::sync::Mutex<()>,
+    /// When the bytes so far have passed a limited link. The connections take turns.
+    free_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Wire {
     async fn carry(&self, bytes: u64) {
         self.carried.fetch_add(bytes, Relaxed);
-        if let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Relaxed)) {
-            let _turn = self.turn.lock().await;
-            tokio::time::sleep(Duration::from_micros(micros)).await;
+        let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Relaxed))
+        else {
+            return;
+        };
+
+        let mut free_at = self.free_at.lock().await;
+        let now = Instant::now();
+        let start = free_at.unwrap_or(now).max(now - CATCH_UP_MAX);
+        let end = *free_at.insert(start + Duration::from_micros(micros));
+        if end > now {
+            tokio::time::sleep_until(end).await;
         }
     }
 }
