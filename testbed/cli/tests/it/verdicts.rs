@@ -1,4 +1,4 @@
-//! The table of verdicts, `tests/verdicts/table.toml`. `cargo xtask check` always runs it.
+//! The table of verdicts, `tests/verdicts/table/`. `cargo xtask check` always runs it.
 //!
 //! Goal: a program gets the right verdict, and the same one from every command.
 //! Method: tiny programs, each with some flaws and without any.
@@ -18,7 +18,22 @@ const COMMANDS: [&str; 3] = ["run --seed 1", "replay --seed 1", "soak --start 1 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Table {
+    #[serde(default)]
     case: Vec<Case>,
+    #[serde(default)]
+    script: Vec<Script>,
+}
+
+/// A row that is about the input of a command, or about the files that it leaves.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Script {
+    /// A shell script, which has `splitbrain` in its `PATH`.
+    run: String,
+    exit: i32,
+    /// Parts of its output.
+    #[serde(default)]
+    says: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -61,7 +76,12 @@ impl Case {
         self.rows.iter().filter_map(difference).collect()
     }
 
-    /// The same for all commands, and for a finding.
+    /// Compares the commands, unless that is costly.
+    fn usual_differences(&self) -> Vec<String> {
+        if self.costly { self.differences_of_run() } else { self.differences() }
+    }
+
+    /// Describes each verdict of a command, or of a finding, that differs from its row.
     fn differences(&self) -> Vec<String> {
         let site = Site::new();
         let finding = site.path("finding");
@@ -96,6 +116,21 @@ impl Case {
     }
 }
 
+impl Script {
+    fn difference(&self) -> Option<String> {
+        let site = Site::new();
+        install(&site, "none");
+        let ended = site.shell(&format!("PATH=$PWD/bin:$PATH\n{}", self.run));
+
+        let agrees =
+            ended.code == self.exit && self.says.iter().all(|part| ended.text.contains(part));
+        (!agrees).then(|| {
+            let Self { run, exit, says } = self;
+            format!("{run}\n  expected {exit}, {says:?}\n  got {}\n{}", ended.code, ended.text)
+        })
+    }
+}
+
 impl Row {
     fn difference(&self, site: &Site, line: &str) -> Option<String> {
         let output = site.command(&Vec::from_iter(line.split(' '))).output().unwrap();
@@ -122,7 +157,8 @@ pub(crate) fn install(site: &Site, flaw: &str) {
         if line.starts_with("FLAW") { line.replace("none", flaw) } else { line.to_owned() }
     };
 
-    for file in fs::read_dir(DIR).unwrap().map(Result::unwrap) {
+    let entries = fs::read_dir(DIR).unwrap().map(Result::unwrap);
+    for file in entries.filter(|entry| entry.path().is_file()) {
         let text = fs::read_to_string(file.path()).unwrap();
         let text = String::from_iter(text.split_inclusive('\n').map(with_flaw));
         site.script(file.file_name().to_str().unwrap(), &text);
@@ -131,31 +167,51 @@ pub(crate) fn install(site: &Site, flaw: &str) {
     site.write("example_raft.py", include_str!("../../../../course/solutions/raft/raft.py"));
 }
 
-/// Tries all cases at once.
-fn assert_no_differences(differences: fn(&Case) -> Vec<String>) {
-    let table = fs::read_to_string(format!("{DIR}/table.toml")).unwrap();
+/// Tries all cases of one file of the table at once, and then its scripts.
+fn assert_no_differences(name: &str, differences: fn(&Case) -> Vec<String>) {
+    let table = fs::read_to_string(format!("{DIR}/table/{name}.toml")).unwrap();
     let table: Table = toml::from_str(&table).unwrap();
 
-    let differences: Vec<String> = thread::scope(|scope| {
+    let mut differences: Vec<String> = thread::scope(|scope| {
         let cases =
             Vec::from_iter(table.case.iter().map(|case| scope.spawn(move || differences(case))));
         cases.into_iter().flat_map(|case| case.join().unwrap()).collect()
     });
+    differences.extend(table.script.iter().filter_map(Script::difference));
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
+/// Makes a test of each file of the table, and one that shows that no file is left out.
+macro_rules! table {
+    ($($name:ident),*) => {
+        const FILES: &[&str] = &[$(stringify!($name)),*];
+
+        $(
+            #[test]
+            #[ignore = "needs virtual time"]
+            fn $name() {
+                assert_no_differences(stringify!($name), Case::usual_differences);
+            }
+        )*
+    };
+}
+
+table!(files, histories, models, runs, secrets);
+
 #[test]
-#[ignore = "needs virtual time"]
-fn every_row_gets_the_verdict_of_the_table() {
-    let differences =
-        |case: &Case| if case.costly { case.differences_of_run() } else { case.differences() };
-    assert_no_differences(differences);
+fn every_file_of_the_table_has_a_test() {
+    for file in fs::read_dir(format!("{DIR}/table")).unwrap() {
+        let path = file.unwrap().path();
+        assert!(FILES.iter().any(|name| path.file_stem().unwrap() == *name), "{path:?}");
+    }
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn every_command_gives_the_verdict_of_the_table() {
-    assert_no_differences(Case::differences);
+    for name in FILES {
+        assert_no_differences(name, Case::differences);
+    }
 }
 
 /// Regression: the exit code was 2, and the report had no failure.
