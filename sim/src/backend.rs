@@ -41,7 +41,7 @@ use testbed::output::run_dir::replay_command;
 use testbed::plan::Plan;
 use testbed::run::Run;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::seed::stream;
 use testbed::spec::scenario::{
     Action, Capability, DiskFault, Expectation, LinkConditions, MachineFault, Pick, Scenario,
@@ -203,7 +203,7 @@ fn simulate(plan: &Plan, watched: &OnceLock<Weak<Recorder>>) -> RunResult {
                 == Expectation::Holds;
         let violated =
             [checks.violation().filter(|_| is_fenced), checks.long_lease().filter(|_| lease_holds)];
-        let causes = violated.into_iter().flatten().map(|what| Failure::Invariant { what });
+        let causes = violated.into_iter().flatten().map(|what| Failure::new(Kind::Invariant, what));
         result.failures.splice(..0, causes); // A cause comes before its consequences.
 
         let has_passed = is_fenced && !is_directed && result.failures.is_empty();
@@ -583,7 +583,7 @@ impl SimCluster {
         } else {
             stopped.join("; ")
         };
-        Err(Failure::not_ready(why))
+        Err(Failure::new(Kind::NotReady, why))
     }
 
     /// A shard, from the newest published record.

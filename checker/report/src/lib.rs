@@ -15,6 +15,7 @@ mod cycle;
 mod data;
 mod diagram;
 pub mod drawing;
+mod excuses;
 mod faults;
 mod findings;
 mod leaders;

@@ -15,6 +15,7 @@ use crate::{
     data::{PageData, embedded},
     diagram::{Diagram, diagram, ending},
     drawing::COLOURS,
+    excuses,
     faults::{Fault, faults},
     findings::{Finding, Step, findings, replaced_writers},
     leaders, logs,
@@ -97,6 +98,7 @@ pub fn page(run: &Run) -> String {
             }
             @if let Some(diagrams) = diagrams { (diagrams) }
         }
+        (excuses::section(&run.about.excused))
         @if let Some(text) = &run.stacks { (stacks::section(text)) }
         @if has_operations { (timeline(run, !faults.is_empty())) }
         @if let Some(found) = &run.bisection { (bisection::section(run, &lanes, found)) }

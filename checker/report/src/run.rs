@@ -99,6 +99,8 @@ pub(crate) struct Metadata {
     pub(crate) stopped_at: Option<String>,
     pub(crate) seed: Option<u64>,
     pub(crate) failures: Vec<String>,
+    /// The symptoms that do not count.
+    pub(crate) excused: Vec<crate::excuses::Excused>,
     /// The command that reproduces the result. It replays the run only if that is repeatable.
     pub(crate) replay: Option<String>,
     /// The command that searches for a smaller scenario.

@@ -5,7 +5,7 @@ use checker::{Level, NodeEventKind};
 use serde_json::json;
 use testbed::cluster::Cluster as _;
 use testbed::run::Run;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::workload::Function;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -39,7 +39,8 @@ pub(super) async fn run(run: &Run, cluster: &SimCluster, steps: &[DirectedStep])
         note_step(run, index, step);
         if let Err(error) = cluster.perform(step).await {
             let why = error.to_string();
-            failures.push(Failure::StepMissed { step: index, what: in_one_line(step), why });
+            let detail = format!("step {index} was not possible ({}): {why}", in_one_line(step));
+            failures.push(Failure::new(Kind::StepMissed, detail));
             break;
         }
 

@@ -13,7 +13,7 @@ use kv::error::ClientError;
 use kv_core::{NodeId, Refusal};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::spec::scenario::{BitFlipTarget, DiskFault, Scenario};
 use testbed::units::HumanDuration;
 use tokio::time::sleep;
@@ -172,7 +172,7 @@ pub(super) fn refused_delete(scenario: &Scenario, history: &[Event]) -> Option<F
     let refused = history.iter().find(|event| &*event.f == "delete" && event.error == disk_full)?;
     let seconds = refused.time as f64 / 1e9;
     let what = format!("at {seconds:.3} s, a delete was refused because the disk is full");
-    Some(Failure::BrokenPromise { what })
+    Some(Failure::new(Kind::BrokenPromise, what))
 }
 
 /// Heals a disk fault, or cancels it if it has not taken effect yet.

@@ -5,7 +5,7 @@ use kv_core::Fencing;
 use kv_testbed::ending::{Placement, SILENCE};
 use testbed::cluster::record::RunRecorder;
 use testbed::run::Ending;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use tokio::time::sleep;
 
 use super::operator::{SimOperator, note};
@@ -33,8 +33,8 @@ impl SimOperator {
             overload::largest_value(&cluster.scenario),
         );
 
-        let failure = |what| Failure::Unfinished {
-            what: format!("some seconds after the last operation, {what}"),
+        let failure = |what| {
+            Failure::new(Kind::Unfinished, format!("some seconds after the last operation, {what}"))
         };
         unfinished.await.into_iter().map(failure).collect()
     }
@@ -54,8 +54,11 @@ impl Ending for SimOperator {
                 operator.check_rest(client, (&first, nodes), session_timeout).await
             };
 
-            let last =
-                self.cluster.with_client(check).await.map_err(|what| Failure::Operator { what })?;
+            let last = self
+                .cluster
+                .with_client(check)
+                .await
+                .map_err(|what| Failure::new(Kind::Operator, what))?;
             self.last.get_or_init(|| last);
         }
 
@@ -71,7 +74,8 @@ impl Ending for SimOperator {
             let timeout = cluster.scenario.workload.usual_recovery();
             let probe = |client| async move { placement.unreadable_slot(client, timeout).await };
             let slot = cluster.with_client(probe).await;
-            failures.extend(slot.map(|slot| Failure::Unreadable { what: format!("slot {slot}") }));
+            failures
+                .extend(slot.map(|slot| Failure::new(Kind::Unreadable, format!("slot {slot}"))));
         }
 
         let written_at = record.now();

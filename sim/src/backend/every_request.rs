@@ -17,7 +17,7 @@ use kv_testbed::data::PRIVATE_PREFIX;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::seed::stream;
 use tokio::time::{Instant, sleep};
 
@@ -76,11 +76,14 @@ async fn use_new_key(
 
         let in_order = |one, other| state.clone().after(one)?.after(other);
         let next = in_order(&first, &second).or_else(|| in_order(&second, &first));
-        state = next.ok_or_else(|| Failure::Invariant {
-            what: format!(
-                "a key has {:?}, and no order explains {first:?} and {second:?}",
-                state.present
-            ),
+        state = next.ok_or_else(|| {
+            Failure::new(
+                Kind::Invariant,
+                format!(
+                    "a key has {:?}, and no order explains {first:?} and {second:?}",
+                    state.present
+                ),
+            )
         })?;
     }
     Ok(())

@@ -22,7 +22,7 @@ use kv::error::Outcome;
 use kv_core::limits::VALUE_BYTES_MAX;
 use kv_testbed::data::PRIVATE_PREFIX;
 use kv_testbed::order::{AdminAction, Order, Resharding};
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::spec::scenario::{Expectation, Fault, LinkConditions, Scenario};
 use testbed::units::Bandwidth;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -87,7 +87,7 @@ impl SimCluster {
                 "under load, {ok} writes were ok and {unknown} had an unknown outcome; nothing has \
                  failed, and the links can carry {possible}"
             );
-            return Err(Failure::BrokenPromise { what });
+            return Err(Failure::new(Kind::BrokenPromise, what));
         }
 
         sleep(RECOVERY).await;
@@ -101,7 +101,7 @@ impl SimCluster {
         let has_commands = self.scenario.faults.iter().any(|other| other.fault.is_command());
         if !has_commands && self.with_client(write).await.is_none() {
             let what = format!("{RECOVERY:?} after the load, a write takes more than {limit:.1?}");
-            return Err(Failure::BrokenPromise { what });
+            return Err(Failure::new(Kind::BrokenPromise, what));
         }
         Ok(())
     }
@@ -150,7 +150,7 @@ impl SimCluster {
                 gap.from_ns as f64 / 1e9,
                 gap.shard
             );
-            (waited > timeout + 2 * useful).then_some(Failure::BrokenPromise { what })
+            (waited > timeout + 2 * useful).then_some(Failure::new(Kind::BrokenPromise, what))
         })
     }
 
@@ -178,7 +178,7 @@ impl SimCluster {
             let unknown = result.history.iter().find(|event| event.kind == EventKind::Info)?;
             format!("at {:.3} s, a write has an unknown outcome", unknown.time as f64 / 1e9)
         };
-        Some(Failure::BrokenPromise { what: format!("{what}, although nothing has failed") })
+        Some(Failure::new(Kind::BrokenPromise, format!("{what}, although nothing has failed")))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use tokio::time::sleep;
 
 use super::SimCluster;
@@ -42,8 +42,11 @@ impl SimCluster {
             Some(format!("{node} has stopped: {why}"))
         });
 
-        let failure = |what| Failure::Invariant {
-            what: format!("after the final power loss and restart of all nodes: {what}"),
+        let failure = |what| {
+            Failure::new(
+                Kind::Invariant,
+                format!("after the final power loss and restart of all nodes: {what}"),
+            )
         };
         self.checks.violation().or(stopped).map(failure)
     }

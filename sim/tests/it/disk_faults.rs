@@ -15,7 +15,7 @@ use serde_json::json;
 use sim::backend::SimBackend;
 use sim::system::store;
 use testbed::plan::Plan;
-use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::result::{Failure, Kind, RunResult, SeedReport};
 use testbed::run::runner::run_plan;
 use testbed::spec::scenario::Scenario;
 use testbed::workload::Check;
@@ -118,7 +118,7 @@ fn fault_without_effect_fails_the_run() {
     ] {
         let scenario = with_disk(sizes, &format!("node = \"writer(0)\", {fault}"));
         let (report, result) = run(&scenario, 1);
-        let never = |failure: &Failure| matches!(failure, Failure::NeverFired { fault: 1, .. });
+        let never = |failure: &Failure| matches!(failure, Failure { kind: Kind::NeverFired, .. });
         assert!(report.failures.iter().any(never), "{fault}: {:?}", report.failures);
         assert_eq!(noted(&result, "hit"), []);
     }

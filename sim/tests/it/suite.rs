@@ -19,7 +19,7 @@ use sim::backend::SimBackend;
 use sim::system::{Settings, store};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::result::{Failure, Kind, RunResult, SeedReport};
 use testbed::run::runner::run_plan;
 use testbed::spec::scenario::suite::Suite;
 use testbed::spec::scenario::{
@@ -301,7 +301,7 @@ impl Backend for Panicking {
 fn a_panic_inside_the_simulator_fails_its_run_and_no_other() {
     let scenario = store().parse("x", "x.toml", "name = \"x\"\n").unwrap();
     let (report, _) = run_seed(&Panicking, &scenario, 1);
-    let [Failure::Panicked { message }] = &report.failures[..] else {
+    let [Failure { kind: Kind::Panicked, detail: message, .. }] = &report.failures[..] else {
         panic!("{:?}", report.failures);
     };
     assert!(message.contains("a broken invariant (") && message.contains("suite.rs"), "{message}");

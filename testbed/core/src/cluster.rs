@@ -14,6 +14,7 @@ pub mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -148,6 +149,12 @@ pub trait Cluster: Send + Sync {
     /// How the machines have used each other so far.
     fn traffic(&self) -> Traffic {
         Traffic::default()
+    }
+
+    /// How often each host has changed its files in a period since the workload began. It is empty
+    /// if the backend cannot tell.
+    fn writes(&self, _period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        BTreeMap::new()
     }
 
     /// Hosts that stopped by themselves, with the reasons.

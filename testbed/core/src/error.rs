@@ -195,6 +195,12 @@ pub enum Error {
         /// What is missing, or what the program did.
         why: String,
     },
+    /// This machine has run out of disk space or memory, so a run says nothing about its system.
+    #[error("{why}")]
+    OutOfResources {
+        /// What was missing, and the remedy.
+        why: String,
+    },
     /// Ctrl-C or SIGTERM interrupted the program.
     #[error("interrupted: all started processes were stopped")]
     Interrupted,

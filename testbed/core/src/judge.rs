@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use strum::Display;
 
 pub use self::soak::{ExpectedViolation, SoakCounts, WorkloadRuns};
-use crate::run::result::{Failure, SeedReport, Symptom};
+use crate::run::result::{Blame, Failure, SeedReport, Symptom, Trait};
 use crate::spec::scenario::{Expectation, Scenario, ScenarioFile};
 use crate::workload::Check;
 use crate::workload::limits::PROGRESS;
@@ -175,7 +175,7 @@ impl<'a> Judge<'a> {
 
         let outcome = match symptom {
             Symptom::Violated(check, _) => self.violation(*check),
-            Symptom::Asserted(_) => self.violation(Check::ASSERTIONS),
+            Symptom::Asserted(..) => self.violation(Check::ASSERTIONS),
             Symptom::Unknown(check) if self.must_hold(*check) => Outcome::Inconclusive,
             Symptom::Unknown(_) => Outcome::Pass,
             Symptom::Failed(failure) => self.new_failure(failure),
@@ -208,17 +208,15 @@ impl<'a> Judge<'a> {
     }
 
     fn new_failure(self, failure: &Failure) -> Outcome {
-        use Failure::{BadWorkload, Broken, FaultFailed, Interrupted, NeedsRealTime, NotReady};
-
         // Even our own scenario may be vacuous once it is shrunk, and runs with another seed.
         let is_excused = self.tests_finding() && failure.is_vacuous();
 
-        match failure {
-            Interrupted | BadWorkload { .. } | NeedsRealTime { .. } => Outcome::Error,
+        match failure.kind.blame() {
+            Blame::Environment => Outcome::Error,
             _ if self.is_built_in && !is_excused => Outcome::Fail,
-            NotReady { .. } | Broken { .. } | FaultFailed { .. } => Outcome::Error,
-            _ if failure.is_vacuous() => Outcome::Inconclusive,
-            _ => Outcome::Fail,
+            Blame::Start | Blame::SetUp => Outcome::Error,
+            Blame::TooLittle | Blame::Unclear => Outcome::Inconclusive,
+            Blame::System => Outcome::Fail,
         }
     }
 
@@ -290,14 +288,9 @@ impl<'a> Judge<'a> {
             Symptom::Unknown(check) => {
                 self.is_built_in || *check == Check::from(Promise::AnswersAgain)
             }
-            Symptom::Failed(
-                Failure::NoEffect { .. }
-                | Failure::OutOfReach { .. }
-                | Failure::Overloaded { .. }
-                | Failure::UnclearReply { .. }
-                | Failure::UnclearShutdown { .. }
-                | Failure::UnclearRecovery { .. },
-            ) => true,
+            Symptom::Failed(Failure { kind, .. }) => {
+                kind.blame() == Blame::Unclear || kind.has(Trait::Systematic)
+            }
             _ => false,
         }
     }

@@ -36,6 +36,7 @@
 //! | [`nemesis`] | when faults begin and end |
 //! | [`run`] | one run, from the first operation to its verdicts |
 //! | [`judge`] | the outcome of a run and of a command, and its exit code |
+//! | [`trial`] | whether a system bears a second start |
 //! | [`output`] | the report, timelines, pages, and the directory of a run |
 
 #![warn(clippy::print_stderr, reason = "`eprintln!` can panic; use `notice!`")]
@@ -60,6 +61,7 @@ pub mod secrets;
 pub mod seed;
 pub mod spec;
 mod stderr;
+pub mod trial;
 pub mod units;
 pub mod wording;
 pub mod workload;

@@ -7,12 +7,14 @@
 //!                                    all healed
 //! ```
 //!
-//! [`runner`] then checks what the run has recorded.
+//! [`runner`] then gathers the [`facts`] about what the run has recorded, and [`assess`] finds its
+//! symptoms.
 //!
 //! The two large phases return boxed futures. An `async fn` is compiled in each crate that awaits
 //! it, so the simulator's build would spend time on optimizing the whole nemesis.
 
 pub mod assertions;
+pub mod assess;
 pub mod backend;
 mod cause;
 pub mod commands;
@@ -21,7 +23,7 @@ mod deadline;
 pub mod effect;
 mod elections;
 mod ending;
-mod lateness;
+pub mod facts;
 mod majority;
 mod progress;
 mod promises;
@@ -31,6 +33,7 @@ pub mod repeat;
 pub mod result;
 pub mod runner;
 pub mod stacks;
+mod standard;
 pub mod statistics;
 pub mod subject;
 mod traffic;
@@ -43,6 +46,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use self::backend::Backend;
 use self::commands::Commands;
 pub use self::ending::Ending;
 use self::ending::FinalPhase;
@@ -52,11 +56,15 @@ use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint, TestCase};
 use crate::nemesis::{Actions, FaultResult, Nemesis, clients};
 use crate::plan::{Goal, Plan};
-use crate::run::result::{Failure, LastCommand, RunResult, Shortfall};
+use crate::run::result::{
+    Excuse, Exit, Failure, Kind, LastCommand, RunResult, Sequel, Shortfall, Span, Status, Symptom,
+};
+use crate::units::nanoseconds;
 use crate::workload::{Client, Operations, WorkloadKind};
 
-/// Runs another plan on a cluster of its own, while no time passes in the present run.
-pub type RunAside = fn(&Plan) -> RunResult;
+/// The backend for other plans. They run on clusters of their own, while no time passes in the
+/// present run.
+pub type Aside = &'static dyn Backend;
 
 /// A run in progress.
 pub struct Run {
@@ -67,7 +75,10 @@ pub struct Run {
     /// What has gone wrong so far.
     pub failures: Vec<Failure>,
     /// How to make a control run, if the backend can.
-    pub aside: Option<RunAside>,
+    pub aside: Option<Aside>,
+    /// The failures that do not count, and why. They keep no phase from taking place.
+    excused: Vec<Failure>,
+    excuses: Vec<Excuse>,
     cluster: Arc<dyn Cluster>,
     /// The clients that are ready, until their sessions begin.
     ready: BTreeMap<u64, Box<dyn Client>>,
@@ -96,6 +107,8 @@ impl Run {
             record,
             failures: Vec::new(),
             aside: None,
+            excused: Vec::new(),
+            excuses: Vec::new(),
             cluster,
             ready: BTreeMap::new(),
             watchers: Arc::default(),
@@ -176,11 +189,15 @@ impl Run {
                 self.run_sessions(operations, &nemesis, faults).await
             }
             WorkloadKind::Command(command) => {
-                let commands = Commands::new(&scenario, &*self.cluster, &nemesis, faults);
+                let cluster = self.cluster.clone();
+                let commands = Commands::new(&scenario, &*cluster, &nemesis, faults);
                 commands.drive(command, &self.plan, self.aside).await;
                 self.tests = commands.take_tests();
                 self.last_command = commands.take_last();
                 self.notes = commands.take_notes();
+                for failure in commands.take_fragile() {
+                    self.excuse(failure, Span::ALL, commands::FRAGILE);
+                }
                 self.failures.extend(commands.finish().await);
             }
         }
@@ -255,10 +272,22 @@ impl Run {
         let mut failures = phase.run(watchers).await;
 
         // If the scenario does not expect recovery, only the verdict on that guarantee counts.
-        if !self.plan.scenario.promises().must_recover() {
-            failures.retain(|failure| failure.decides_answers_again(&self.plan.scenario));
+        let scenario = self.plan.scenario.clone();
+        if !scenario.promises().must_recover() {
+            let now = nanoseconds(self.record.now());
+            let span = Span { from: now, to: Some(now) };
+            for failure in failures.extract_if(.., |one| !one.decides_answers_again(&scenario)) {
+                let reason = "the scenario does not expect the system to recover";
+                self.excuse(Failure { time: Some(now), ..failure }, span, reason);
+            }
         }
         self.failures.extend(failures);
+    }
+
+    /// Records a failure together with its excuse.
+    fn excuse(&mut self, failure: Failure, span: Span, reason: &str) {
+        self.excuses.push(Symptom::Failed(failure.clone()).excuse(span, reason));
+        self.excused.push(failure);
     }
 
     /// Ends the run before its phases are over. The result has what has happened so far, and no
@@ -289,12 +318,12 @@ impl Run {
         }
 
         // A stopped node or a broken invariant explains the other failures, so it comes first.
-        let stopped = exited
-            .into_iter()
-            .filter(|(node, _)| !self.damaged.contains(node))
-            .map(|(node, why)| Failure::NodeStopped { node, why });
-        let violation = self.record.violation().map(|what| Failure::Invariant { what });
+        let (refusals, stopped): (Vec<_>, Vec<_>) =
+            exited.into_iter().partition(|(host, _)| self.damaged.contains(host));
+        let stopped = stopped.into_iter().map(|(host, how)| Failure::stopped(host, how));
+        let violation = self.record.violation().map(|what| Failure::new(Kind::Invariant, what));
         self.failures.splice(..0, stopped.chain(violation));
+        let exits = refusals.into_iter().map(|(host, how)| self.refusal(host, how)).collect();
 
         let counts = self.counts.unwrap_or_else(|| self.record.counts());
         let (mut history, events) = self.record.finish();
@@ -302,6 +331,7 @@ impl Run {
         self.failures.extend(promises::check(&self.plan.scenario, &self.record, &history, &events));
         self.failures.extend(effect::without_traffic(&self.plan.scenario, &history, &events));
         self.failures.extend(traffic::stall(&self.plan.scenario, &history, &events));
+        self.failures.append(&mut self.excused);
 
         RunResult {
             notes: self.notes,
@@ -315,7 +345,26 @@ impl Run {
             ok_reads: counts.reads,
             ok_writes: counts.writes,
             failures: self.failures,
+            exits,
+            excuses: self.excuses,
             ..RunResult::default()
+        }
+    }
+
+    /// Excuses a host that is down at the end, since it has found its data damaged.
+    fn refusal(&mut self, host: Endpoint, detail: String) -> Exit {
+        let time = nanoseconds(self.record.now());
+        let span = Span { from: time, to: Some(time) };
+        self.excuses.extend(Excuse::of_any_end(host, span, "a fault has damaged its data"));
+
+        Exit {
+            host,
+            started: 0,
+            time,
+            status: Status::Error,
+            sequel: Sequel::Nothing,
+            stays_down: false,
+            detail,
         }
     }
 }

@@ -8,6 +8,7 @@
 //! | `command.rs` | the commands of a workload |
 //! | `start_up.rs` | crashes in the first start |
 //! | `supervisor.rs` | hosts that are started again after they have exited |
+//! | `exits.rs` | the record of the processes that end by themselves |
 //! | `diagnosis.rs` | what a message says about hosts that do not start |
 //! | `faults.rs`, `roles.rs`, `records.rs` | faults, roles and logs |
 //! | `probe.rs`, `claims.rs`, `events.rs`, `fault_log.rs` | what is observed |
@@ -17,6 +18,7 @@ mod claims;
 mod command;
 mod diagnosis;
 mod events;
+mod exits;
 mod fault_log;
 mod faults;
 pub(crate) mod phases;
@@ -29,6 +31,7 @@ mod supervisor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +45,7 @@ use testbed::cluster::{
     RunningCommand, Traffic, Unsupported,
 };
 use testbed::problem::listed;
-use testbed::run::result::{Failure, Symptom};
+use testbed::run::result::{Failure, Kind, Symptom};
 use testbed::spec::scenario::{DiskFault, Fault, Parameters, Target};
 use testbed::spec::system::Serves;
 use testbed::units::nanoseconds;
@@ -52,6 +55,7 @@ use tokio::time::{Instant, sleep};
 use self::claims::Answers;
 use self::command::Leftovers;
 use self::events::EventTail;
+use self::exits::ExitLog;
 use self::fault_log::FaultLog;
 use self::probe::Prober;
 use self::reach::Missed;
@@ -63,6 +67,7 @@ use crate::host::disks::Disks;
 use crate::host::launch::Process;
 use crate::host::layout::Layout;
 use crate::host::process::Signal;
+use crate::host::shortage::Resources;
 use crate::host::small_disk::Ballast;
 use crate::host::{Hardware, Hosts};
 
@@ -80,6 +85,7 @@ pub(crate) struct ServerCluster {
     state: Mutex<State>,
     probe_clients: ProbeClients,
     leftovers: Leftovers,
+    resources: Resources,
     hosts: Arc<dyn Hosts>,
     layout: Arc<Layout>,
 }
@@ -108,6 +114,7 @@ struct State {
     /// Hosts that the end of a fault has started again, with the last time of that.
     restarted: BTreeMap<Endpoint, Instant>,
     supervised: BTreeMap<Endpoint, Supervised>,
+    exits: ExitLog,
     has_started: bool,
     has_crashed_in_start_up: bool,
     paused: BTreeSet<Endpoint>,
@@ -135,6 +142,7 @@ impl ServerCluster {
             state: Mutex::new(state),
             probe_clients: ProbeClients::default(),
             leftovers: Leftovers::default(),
+            resources: Resources::now(),
             hosts,
             layout,
         }
@@ -155,6 +163,11 @@ impl ServerCluster {
     /// The disks of the nodes, in virtual time.
     fn disks(&self) -> Option<&Disks> {
         self.hosts.hardware().map(Hardware::disks)
+    }
+
+    /// Whether the disk of a host gives it a reason to exit.
+    fn has_disk_errors(&self, host: Endpoint) -> bool {
+        self.disks().is_some_and(|disks| disks.excuses_exit(host))
     }
 
     /// Calls the hosts: in real time on a thread that may block.
@@ -213,9 +226,10 @@ impl ServerCluster {
                 return failure;
             }
 
+            self.watch_start_up().await;
             self.check_observers();
             if let Some(what) = self.alarm.reason() {
-                return Failure::Broken { what };
+                return Failure::new(Kind::Broken, what);
             }
 
             // These looks would be most of the cost of a long wait for an idle system.
@@ -230,17 +244,20 @@ impl ServerCluster {
         // A fault may begin or end while the states are read, so both moments count.
         let faulty_before = self.state().faulty.clone();
         for (host, state) in self.call(|hosts| hosts.states()).await {
-            let Some(why) = state.ended.filter(|_| !state.restarts) else { continue };
+            self.note_crashes_of_workers(host, &state);
+            let Some(why) = &state.ended else { continue };
             if faulty_before.contains(&host) || self.state().faulty.contains(&host) {
                 continue;
             }
 
-            if state.lacks_program && self.layout.has_changed(host) {
+            if state.lacks_program && !state.restarts && self.layout.has_changed(host) {
                 let what = format!("{host} cannot run the program of its new parameters: {why}");
-                failures.push(Failure::Broken { what });
-            } else if !self.disks().is_some_and(|disks| disks.excuses_exit(host)) {
-                let why = why + &diagnosis::of_exited(&*self.hosts, host);
-                failures.push(Failure::NodeStopped { node: host, why });
+                failures.push(Failure::new(Kind::Broken, what));
+            } else if self.will_restart(host, &state) || self.has_disk_errors(host) {
+                self.note_exit(host, &state);
+            } else {
+                let why = why.clone() + &diagnosis::of_exited(&*self.hosts, host);
+                failures.push(Failure::stopped(host, why));
             }
         }
         failures
@@ -281,22 +298,20 @@ impl ServerCluster {
     /// Adds to the failures of a run what only the cluster knows.
     pub(crate) fn explain(&self, failures: &mut Vec<Failure>) {
         if let Some(vacancy) = self.state().roles.vacancy.take() {
-            for failure in failures.iter_mut() {
-                if let Failure::NoTarget { why, .. } = failure {
-                    *why = vacancy.to_string();
-                }
+            for failure in failures.iter_mut().filter(|failure| failure.kind == Kind::NoTarget) {
+                failure.detail = vacancy.to_string();
             }
         }
 
         // The alarm may be what has ended the run.
-        if let Some(broken) = self.alarm.reason().map(|what| Failure::Broken { what })
+        if let Some(broken) = self.alarm.reason().map(|what| Failure::new(Kind::Broken, what))
             && !failures.contains(&broken)
         {
             failures.push(broken);
         }
 
         for why in self.fault_log.failed() {
-            failures.push(Failure::FaultFailed { why });
+            failures.push(Failure::new(Kind::FaultFailed, why));
         }
     }
 }
@@ -353,6 +368,9 @@ impl Cluster for ServerCluster {
     }
 
     async fn signal_together(&self, faults: &[ResolvedFault]) {
+        self.note_last_exits(Vec::from_iter(faults.iter().filter_map(ResolvedFault::takes_down)))
+            .await;
+
         let mut signals = Vec::new();
         for fault in faults {
             self.note_fault();
@@ -371,6 +389,7 @@ impl Cluster for ServerCluster {
     }
 
     async fn inject(&self, fault: &ResolvedFault) -> Result<(), Unsupported> {
+        self.note_last_exits(fault.takes_down()).await;
         self.note_fault();
         self.change(fault, true).await
     }
@@ -405,6 +424,11 @@ impl Cluster for ServerCluster {
     ) -> Result<String, Unsupported> {
         self.note_fault();
         let began = self.now();
+        let has_errors = matches!(fault, DiskFault::Full | DiskFault::FailedFsync);
+        if has_errors {
+            self.state().exits.begin_disk_errors(host, began);
+        }
+
         let mut done = match self.disks() {
             Some(disks) => Ok(disks.break_disk(self, host, fault, rng).await?),
             None if fault == DiskFault::Full || fault.replaces_data() => {
@@ -414,6 +438,9 @@ impl Cluster for ServerCluster {
         };
 
         self.state().missed.note_fault(&*self.hosts, host, fault);
+        if !has_errors && self.has_disk_errors(host) {
+            self.state().exits.begin_disk_errors(host, began); // Its data is damaged.
+        }
 
         // Some of the `[files]` may have been in the data directory. A disk is replaced while its
         // machine is off, so no data survives in `/tmp` either.
@@ -438,6 +465,10 @@ impl Cluster for ServerCluster {
         }
 
         let began = self.now();
+        if !self.has_disk_errors(host) {
+            self.state().exits.end_disk_errors(host, began);
+        }
+
         // Replaced data needs no repair.
         if fault == DiskFault::Full {
             self.state().ballast.remove(&host);
@@ -457,6 +488,10 @@ impl Cluster for ServerCluster {
 
     fn traffic(&self) -> Traffic {
         self.hosts.hardware().map(Hardware::traffic).unwrap_or_default()
+    }
+
+    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        self.hosts.hardware().map(|hardware| hardware.writes(period)).unwrap_or_default()
     }
 
     async fn exited(&self) -> BTreeMap<Endpoint, String> {

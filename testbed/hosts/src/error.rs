@@ -15,7 +15,7 @@ pub use self::image::ImageError;
 pub use self::not_yet::NotYet;
 pub(crate) use self::not_yet::of_host;
 use testbed::cluster::Endpoint;
-use testbed::run::result::{Cause, Failure};
+use testbed::run::result::{Cause, Failure, Kind};
 use testbed::spec::scenario::ScenarioError;
 use testbed::spec::system::SystemError;
 use testbed::units::HumanDuration;
@@ -123,11 +123,11 @@ pub(crate) fn cannot_start(name: impl ToString) -> impl Fn(io::Error) -> Error {
 /// For errors before the workload begins.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let cause = match error {
-            Error::Exited { host, .. } => Cause::Exited(host),
-            _ => Cause::Other,
-        };
-        Self::NotReady { why: error.to_string(), cause }
+        let failure = Self::new(Kind::NotReady, error.to_string());
+        match error {
+            Error::Exited { host, .. } => Self { cause: Cause::Exited, ..failure.on(host) },
+            _ => failure,
+        }
     }
 }
 

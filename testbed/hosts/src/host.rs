@@ -17,6 +17,7 @@
 //! | `progress.rs`, `traffic.rs` | the lines about a slow run; who sends to whom |
 //! | `data.rs`, `disks.rs` | the data of a node; its disk in virtual time, and the faults of that |
 //! | `small_disk.rs` | a disk that can be filled in real time |
+//! | `shortage.rs` | whether the user's own machine has run out of disk space or memory |
 //! | `points.rs` | the system calls of nodes in virtual time, and faults at one of them |
 //! | `assertions.rs` | what programs assert themselves |
 //! | `user.rs` | the user of servers that refuse root, on `plain` |
@@ -46,6 +47,7 @@ pub(crate) mod process;
 pub(crate) mod progress;
 pub(crate) mod relay;
 pub mod sandbox;
+pub(crate) mod shortage;
 pub(crate) mod small_disk;
 pub(crate) mod strays;
 pub(crate) mod traffic;
@@ -55,15 +57,17 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddrV4;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use testbed::cluster::{
     Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
 };
-use testbed::run::RunAside;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::Aside;
+use testbed::run::result::{self, Failure, Kind, RunResult};
 use testbed::spec::scenario::LinkConditions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
@@ -188,7 +192,7 @@ impl dyn Hosts {
             match machines.iter().map(export).sum::<Result<usize, Error>>() {
                 Ok(0) => result.notes.push(format!("no program has written the output {output}")),
                 Ok(_) => {}
-                Err(error) => result.failures.push(Failure::Broken { what: error.to_string() }),
+                Err(error) => result.failures.push(Failure::new(Kind::Broken, error.to_string())),
             }
         }
     }
@@ -240,8 +244,15 @@ pub(crate) trait Hardware: Sync {
     /// How the machines have used each other so far.
     fn traffic(&self) -> Traffic;
 
+    /// How often each host has changed its files in a period since the workload began.
+    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize>;
+
+    /// Takes the bad ends of the processes of servers that have gone on. Their times count from the
+    /// start of the cluster.
+    fn take_worker_exits(&self) -> Vec<result::Exit>;
+
     /// How to run another plan on other hardware of this kind.
-    fn aside(&self) -> RunAside;
+    fn aside(&self) -> Aside;
 }
 
 /// State of a host.
@@ -253,6 +264,8 @@ pub(crate) struct State {
     pub(crate) ended: Option<String>,
     /// The same for the first that has crashed with a signal such as `SIGSEGV`.
     pub(crate) crashed: Option<String>,
+    /// In real time: the crashes of other processes since its start, which it has outlived.
+    pub(crate) crashes_of_workers: Vec<String>,
     /// Whether one may have crashed in its shutdown, but its exit status is lost.
     pub(crate) hides_an_end: bool,
     /// Whether it is started again after that.
@@ -286,6 +299,7 @@ impl State {
         Self {
             ended,
             crashed: programs.iter_mut().find_map(Process::crash_summary),
+            crashes_of_workers: programs.iter_mut().flat_map(Process::crashes_of_workers).collect(),
             hides_an_end: programs.iter_mut().any(Process::hides_an_end),
             restarts,
             has_detached,

@@ -104,6 +104,11 @@ impl RealBackend {
 }
 
 impl Backend for RealBackend {
+    /// Its programs get the whole environment, which stays the same in this process.
+    fn given(&self, _scenario: &Scenario) -> Option<String> {
+        Some(String::new())
+    }
+
     fn name(&self) -> &'static str {
         self.into()
     }
@@ -188,7 +193,7 @@ impl RealBackend {
             runtime.block_on(async {
                 tokio::select! {
                     biased;
-                    () = interrupt::wait() => RunResult::failed(Failure::Interrupted),
+                    () = interrupt::wait() => RunResult::failed(Failure::interrupted()),
                     result = cluster.run(Setup::Due, workload) => result,
                 }
             })

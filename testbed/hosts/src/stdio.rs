@@ -107,6 +107,10 @@ impl Backend for Stdio {
             .run(plan)
     }
 
+    fn given(&self, scenario: &Scenario) -> Option<String> {
+        self.is_virtual.then(|| crate::traced::Virtual::default().given(scenario))?
+    }
+
     fn run_aside(&self, plan: &Plan) -> RunResult {
         Self { is_virtual: self.is_virtual, ..Self::default() }.run(plan)
     }

@@ -74,7 +74,10 @@ mod run {
         _progress: impl Sized,
         _new_cluster: impl Sized,
     ) -> Result<RunResult, Failure> {
-        Err(Failure::NeedsRealTime { what: NoVirtualTime::Platform.to_string() })
+        Err(Failure::new(
+            testbed::run::result::Kind::NeedsRealTime,
+            NoVirtualTime::Platform.to_string(),
+        ))
     }
 }
 
@@ -86,6 +89,7 @@ use std::time::Duration;
 use testbed::interrupt;
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
+use testbed::run::repeat::hash;
 use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::on_new_thread;
@@ -98,6 +102,7 @@ use crate::cluster::phases::Phases;
 use crate::error::{Error, NoVirtualTime};
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
+use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::image::Image;
 use crate::real::RealBackend;
@@ -117,6 +122,10 @@ pub struct Virtual {
     pub call_log: Option<PathBuf>,
 }
 
+/// The backend of the runs that another run asks for.
+static ASIDE: Virtual =
+    Virtual { until: None, stacks: None, asks_leaders_at: None, pcap: None, call_log: None };
+
 impl Virtual {
     /// Checks whether servers can run in virtual time on this machine.
     ///
@@ -133,7 +142,7 @@ impl Virtual {
         new_cluster: impl FnOnce(Arc<dyn Hosts>, Arc<dyn RunClock>) -> C + Send,
     ) -> RunResult {
         if interrupt::is_requested() {
-            return RunResult::failed(Failure::Interrupted);
+            return RunResult::failed(Failure::interrupted());
         }
 
         Progress::show(plan, |progress| {
@@ -179,6 +188,10 @@ impl Backend for Virtual {
         scenario: &Scenario,
     ) -> Result<BTreeMap<String, String>, testbed::error::Error> {
         Ok(images(scenario)?)
+    }
+
+    fn given(&self, scenario: &Scenario) -> Option<String> {
+        Some(hash((Named::by(scenario).variables, images(scenario).ok()?)))
     }
 
     fn run(&self, plan: &Plan) -> RunResult {

@@ -37,6 +37,7 @@ pub(crate) fn keep(
 pub(crate) fn with_logs(mut error: Error, keep: impl FnOnce() -> Option<String>) -> Error {
     if let Error::BadWorkload { why, .. }
     | Error::NeedsRealTime { why }
+    | Error::OutOfResources { why }
     | Error::NotStarted { why } = &mut error
     {
         why.extend(keep().map(|line| format!("\n{line}")));

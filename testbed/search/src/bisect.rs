@@ -24,7 +24,7 @@ use testbed::output::timeline;
 use testbed::plan::{Fork, Omitted, Plan};
 use testbed::run::backend::Backend;
 use testbed::run::repeat;
-use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Failure, RunResult, SeedReport, Symptom, Trait};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::seed::stream;
 use testbed::spec::scenario::Scenario;
@@ -289,16 +289,7 @@ impl<'a> Forks<'a> {
 /// Whether a failure ends a run early or voids its verdicts. Such a fork has not passed: it may
 /// well have been doomed already.
 fn hides_symptoms(failure: &Failure) -> bool {
-    use Failure::{BadHistory, Broken, Misbehaved, NeedsRealTime, NodeStopped, Panicked};
-    matches!(
-        failure,
-        Misbehaved { .. }
-            | NodeStopped { .. }
-            | Broken { .. }
-            | NeedsRealTime { .. }
-            | Panicked { .. }
-            | BadHistory { .. }
-    )
+    failure.kind.has(Trait::CutsShort)
 }
 
 /// Whether two runs have the same system calls and the same operations before some time.

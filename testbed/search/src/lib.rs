@@ -15,7 +15,6 @@ pub mod bisect;
 pub mod draw;
 pub mod finding;
 pub mod fit;
-mod observer;
 mod pace;
 pub mod planner;
 pub mod pool;

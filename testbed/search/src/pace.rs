@@ -13,6 +13,7 @@ use std::time::Duration;
 use testbed::fault_event::{FAILED_OVER, FaultEvent};
 use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
+use testbed::run::facts::cache::Observer;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{
     DiskFault, End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile,
@@ -22,7 +23,6 @@ use testbed::spec::system::{CAN_LOSE, LEADER_OR_ANY};
 use testbed::workload::limits::Limits;
 use testbed::workload::settings::{PACE_MAX, WorkloadSettings};
 
-use crate::observer::Observer;
 use crate::repertoire::Repertoire;
 use crate::victims;
 
@@ -74,15 +74,18 @@ pub(crate) fn measure(
     if scenario.topology().members() > 1 && scenario.variant().always_shows_leader() {
         led.push(Target::ALL);
     } else if shows_in_writes(scenario) && !backend.is_real_time() {
-        let time = Observer::cached(backend, &calm, |observer| by_writes(observer, &calm));
+        let time =
+            Observer::cached(backend, "next write", &calm, |observer| by_writes(observer, &calm));
         failovers.extend(time.map(|time| (Target::ALL, time)));
     }
 
     for hosts in led {
         let plan = loss(&calm, leader_of(hosts), Goal::NextLeader);
         let watch = |observer: &mut Observer<'_>| time_to_recover(&observer.run(&plan));
-        failovers
-            .extend(Observer::cached(backend, &plan.scenario, watch).map(|time| (hosts, time)));
+        failovers.extend(
+            Observer::cached(backend, "next leader", &plan.scenario, watch)
+                .map(|time| (hosts, time)),
+        );
     }
     failovers
 }

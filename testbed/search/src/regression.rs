@@ -13,7 +13,7 @@ use testbed::judge::{Judge, Judgement, Outcome, Sought};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::result::{Failure, Inputs, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Inputs, Kind, RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::{Scenario, ScheduledFault};
 use testbed::workload::Check;
@@ -256,8 +256,8 @@ impl Regression<'_> {
 /// Fails if the servers or the clients do not work at all, as when a program is missing.
 fn check_set_up(scenario: &Scenario, report: &SeedReport) -> Result<(), Error> {
     match report.failures.first() {
-        Some(Failure::Broken { what }) if report.ok() == 0 => {
-            Err(Error::NotWorking { seed: report.seed, why: what.clone() })
+        Some(failure) if failure.kind == Kind::Broken && report.ok() == 0 => {
+            Err(Error::NotWorking { seed: report.seed, why: failure.reason() })
         }
         _ => check_started(scenario, report),
     }

@@ -40,7 +40,7 @@ use testbed::error::Error;
 use testbed::output::run_dir::command;
 use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Failure, Kind, RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Cost, Expectation, Origin, Scenario};
@@ -372,11 +372,10 @@ impl Shrinker<'_> {
             run_plan(self.backend, &Plan { goal: self.goal, ..Plan::new(scenario.clone(), seed) });
         self.runs += 1;
 
-        if report.failures.iter().any(|failure| matches!(failure, Failure::BadWorkload { .. })) {
+        if report.has(Kind::BadWorkload) {
             self.error = check_not_aborted(&report).err();
         }
-        let is_interrupted =
-            self.error.is_some() || report.failures.contains(&Failure::Interrupted);
+        let is_interrupted = self.error.is_some() || report.has(Kind::Interrupted);
 
         let progress = Progress { runs: self.runs, size: self.size() };
         self.is_stopped |= is_interrupted || (self.progress)(progress).is_break();
@@ -482,6 +481,6 @@ fn is_side_effect(check: Check, symptom: &Symptom) -> bool {
         // If one check excuses the other, one fix ends both violations.
         Symptom::Violated(violated, _) => *violated != check && !violated.excuses(check),
         Symptom::Unknown(unknown) => *unknown != check,
-        Symptom::Asserted(_) | Symptom::Failed(_) => true,
+        Symptom::Asserted(..) | Symptom::Failed(_) => true,
     }
 }

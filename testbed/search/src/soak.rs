@@ -40,7 +40,7 @@ use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::result::{self, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::ScenarioFile;
 
@@ -344,7 +344,7 @@ impl Soak<'_> {
 /// Runs a plan. Fails if it is interrupted.
 fn run_to_end(backend: &dyn Backend, plan: &Plan) -> Result<(SeedReport, RunResult), Error> {
     let (report, result) = run_plan(backend, plan);
-    if report.failures.contains(&Failure::Interrupted) {
+    if report.has(result::Kind::Interrupted) {
         return Err(Error::Interrupted);
     }
     Ok((report, result))

@@ -23,11 +23,13 @@ use checker::{Event, EventKind};
 use serde::{Deserialize, Serialize};
 use testbed::cluster::Endpoint;
 use testbed::cluster::calls::CallRecord;
-use testbed::judge::Outcome;
+use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
+use testbed::run::facts::cache::Observer;
 use testbed::run::result::RunResult;
+use testbed::run::runner::run_observed;
 use testbed::spec::scenario::{Call, CallKind, End, FaultKind, Scenario, Start, Target, Transport};
 use testbed::workload::Function;
 use testbed::workload::load::FACTOR_MAX;
@@ -37,7 +39,6 @@ pub use self::activities::{Activity, Landmark};
 pub use self::command::Baseline;
 pub use self::steps::Step;
 use self::tour::Tour;
-use crate::observer::Observer;
 use crate::pace::{self, Failovers};
 use crate::repertoire::Repertoire;
 use crate::victims;
@@ -160,8 +161,9 @@ impl Survey {
         let pace = pace::factor(scenario, failovers);
         let tour = Tour::new(scenario, repertoire, failovers);
         let plan = Plan::new(pace::stretched(tour.scenario.clone(), pace), TOUR_SEED);
-        let mut survey = Observer::cached(backend, &plan.scenario, |observer| {
-            let (outcome, result) = observer.judge(&plan);
+        let mut survey = Observer::cached(backend, "survey", &plan.scenario, |observer| {
+            let (report, result) = run_observed(observer, &plan);
+            let outcome = Judge::of(&plan.scenario).run(&report).outcome;
             let result = at_usual_pace(result, pace);
             let of_service = |service| (service, observe(&tour, &result, service));
 

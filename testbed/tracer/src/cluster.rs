@@ -49,6 +49,8 @@ pub(crate) struct Cluster {
     pub(crate) liberties: BTreeSet<Liberty>,
     /// The first change that an overlay has refused.
     pub(crate) refusal: Option<root::Refusal>,
+    /// Whether a program has found no space on the disk of the host.
+    pub(crate) has_met_full_host: bool,
     /// The instruction of the last crash on each machine, as a file and an offset.
     pub(crate) crash_places: BTreeMap<usize, String>,
     /// All paths of all calls, if they are recorded.

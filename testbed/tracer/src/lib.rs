@@ -107,4 +107,5 @@ pub use self::launch::dedicate_thread;
 pub use self::probe::{probe, probe_network};
 pub use self::symbol::ABORTING_FUNCTIONS;
 pub use self::tracee::Streams;
+pub use self::tracee::worker::BadEnd;
 pub use self::tracer::{TraceeError, TraceeId, Tracer};

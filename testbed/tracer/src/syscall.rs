@@ -40,6 +40,7 @@ use self::rule::Rule;
 use crate::abi::{Fd, SignalSet};
 use crate::call::{Call, Failure, Handled, Outcome};
 use crate::cluster::Cluster;
+use crate::disk::DiskFailure;
 use crate::error::Error;
 use crate::sys::{self, Registers, Resume, Status, Stop};
 use crate::tracee::Tracee;
@@ -109,6 +110,7 @@ pub(crate) fn handle(
         Rule::Fail(errno) => Err((*errno).into()),
     };
     call.cluster.refusal = call.cluster.refusal.or_else(|| refusal_of_overlay(id, &handled));
+    call.cluster.has_met_full_host |= meets_full_host(&call, &handled);
     record(&mut call, rule, &handled);
     follow_denial(&mut call, rule, &handled);
     if let Some(hook) = &hook {
@@ -150,6 +152,14 @@ fn refusal_of_overlay(id: u64, handled: &Handled) -> Option<Refusal> {
         }
         _ => None,
     }
+}
+
+/// Whether the real disk has had no space for a call, and not the simulated one.
+fn meets_full_host(call: &Call, handled: &Handled) -> bool {
+    let disk = call.cluster.machines[call.tracee.machine].disk.as_ref();
+    matches!(handled, Err(Failure::Errno(Errno::ENOSPC | Errno::EDQUOT)))
+        && !call.cluster.is_hermetic
+        && disk.is_some_and(|disk| !disk.is_armed(DiskFailure::Full))
 }
 
 /// Notes that a call is denied, or that the program goes on after that.

@@ -16,6 +16,7 @@ mod spin;
 pub(crate) mod stdio;
 pub(crate) mod thread;
 pub(crate) mod timer;
+pub(crate) mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -44,6 +45,7 @@ use self::stdio::Stdio;
 pub use self::stdio::Streams;
 use self::thread::{Event, Number, Thread, Wait, WakeReason};
 use self::timer::{SignalTimer, TimerId};
+use self::worker::{BadEnd, Lineage};
 use crate::abi::{Fd, MILLISECOND};
 use crate::breakpoint::Breakpoint;
 use crate::clock::{self, Clock};
@@ -95,6 +97,8 @@ pub(crate) struct Tracee {
     pub(crate) status: Option<ExitStatus>,
     /// How its processes have ended since it was asked to stop, if it was.
     pub(crate) ends_in_shutdown: Option<Vec<ExitStatus>>,
+    /// Those of its processes that nobody has asked for yet.
+    pub(crate) bad_ends: Vec<BadEnd>,
     /// The denied call that it has not overcome yet. Its processes share this, since a shell fails
     /// after its child.
     pub(crate) denial: Option<Denial>,
@@ -128,6 +132,7 @@ pub(crate) struct Process {
     pub(crate) vdso: Option<Vdso>,
     pub(crate) runtime: Runtime,
     pub(crate) errors: ErrorSignals,
+    pub(crate) lineage: Lineage,
     /// Whether it has ever forked. Only then can it have children, adopted ones included.
     pub(crate) may_have_children: bool,
     /// Its real `/proc/self/stat`, once it has read that.
@@ -146,6 +151,7 @@ impl Process {
             vdso: None,
             runtime: Runtime::Unknown,
             errors: ErrorSignals::default(),
+            lineage: Lineage::default(),
             may_have_children: false,
             stat: None,
             pidfd: sys::pidfd(pid)?,
@@ -194,6 +200,7 @@ impl Tracee {
             traceback: None,
             status: None,
             ends_in_shutdown: None,
+            bad_ends: Vec::new(),
             denial: None,
             denied: BTreeSet::new(),
             listened: BTreeSet::new(),
@@ -369,7 +376,7 @@ impl Tracee {
         }
 
         let process = self.processes.remove(&number).expect("the process lives");
-        self.note_end(&process.errors, status, cluster);
+        self.note_end(&process, status, cluster);
         cluster.copies.close_all(pid);
         self.note_closing(pid, None, cluster);
         for description in process.descriptors.into_values() {
@@ -430,6 +437,7 @@ impl Tracee {
                 descriptors: original.descriptors.clone(),
                 timers,
                 vdso: original.vdso,
+                lineage: original.lineage.child(process, original.pid, cluster.now),
                 ..Process::new(pid, status.inner_id())?
             };
             for description in copy.descriptors.values() {
@@ -487,6 +495,7 @@ impl Tracee {
         process.timers.retain(|id, _| !matches!(id, TimerId::Posix(_)));
         self.aio.forget(process.pid);
         process.runtime = Runtime::Unknown;
+        process.lineage.on_exec(process.pid);
         if let Some(user) = cluster.machines[self.machine].credentials.get_mut(&process.inner_id) {
             user.on_exec();
         }
@@ -572,11 +581,13 @@ impl Tracee {
 
     /// Kills all processes. They end one after the other, and so do their connections.
     pub(crate) fn kill(&mut self, cluster: &mut Cluster) {
+        let by_themselves = self.bad_ends.len();
         while let Some((&number, process)) = self.processes.last_key_value() {
             sys::kill(process.pid, libc::SIGKILL);
             if self.wait_for_end(number, cluster).is_err() {
-                return; // The end of `init` takes the rest.
+                break; // The end of `init` takes the rest.
             }
         }
+        self.bad_ends.truncate(by_themselves);
     }
 }

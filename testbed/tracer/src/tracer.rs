@@ -177,6 +177,7 @@ impl Tracer {
             denied: BTreeSet::new(),
             liberties: BTreeSet::new(),
             refusal: None,
+            has_met_full_host: false,
             crash_places: BTreeMap::new(),
             footprint: config.records_footprint.then(Paths::default),
             notices: BTreeSet::new(),
@@ -544,6 +545,11 @@ impl Tracer {
     /// The first change that an overlay has refused, although the host would allow it.
     pub fn refusal(&self) -> Option<root::Refusal> {
         self.cluster.refusal
+    }
+
+    /// Whether a program has found no space on the disk of the host.
+    pub fn has_met_full_host(&self) -> bool {
+        self.cluster.has_met_full_host
     }
 
     /// The ways in which the run has departed from Linux so far, besides denied calls.

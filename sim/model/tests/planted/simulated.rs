@@ -13,7 +13,7 @@ use model::scenario_export;
 use sim::backend::SimBackend;
 use sim::system::store;
 use testbed::plan::Plan;
-use testbed::run::result::{Failure, SeedReport};
+use testbed::run::result::{Failure, Kind, SeedReport};
 use testbed::run::runner::run_plan;
 
 use crate::catalogue::{self, Bug, with};
@@ -59,8 +59,8 @@ fn shows(report: &SeedReport, property: Property) -> bool {
             .any(|(judged, verdict)| judged.name() == name && verdict.is_violated())
     };
     let is_of_core = |failure: &Failure| match failure {
-        Failure::Invariant { .. } => property != Property::Assertions,
-        Failure::Panicked { .. } => true,
+        Failure { kind: Kind::Invariant, .. } => property != Property::Assertions,
+        Failure { kind: Kind::Panicked, .. } => true,
         _ => false,
     };
 
@@ -71,8 +71,10 @@ fn shows(report: &SeedReport, property: Property) -> bool {
 }
 
 fn missed(report: &SeedReport) -> Option<String> {
-    let missed =
-        report.failures.iter().find(|failure| matches!(failure, Failure::StepMissed { .. }));
+    let missed = report
+        .failures
+        .iter()
+        .find(|failure| matches!(failure, Failure { kind: Kind::StepMissed, .. }));
     missed.map(ToString::to_string)
 }
 

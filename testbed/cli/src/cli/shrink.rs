@@ -220,7 +220,7 @@ fn default_path(scenario: &Scenario, seed: u64, symptom: &Symptom) -> PathBuf {
     let what = match symptom {
         Symptom::Violated(guarantee, _) => guarantee.name().to_owned(),
         Symptom::Unknown(guarantee) => format!("{guarantee}-unknown"),
-        Symptom::Asserted(_) | Symptom::Failed(_) => "failed".to_owned(),
+        Symptom::Asserted(..) | Symptom::Failed(_) => "failed".to_owned(),
     };
     let name = format!("{}-{}-{seed}-{what}", scenario.id, scenario.label().replace(':', "-"));
     runs_dir().join("shrunk").join(name)

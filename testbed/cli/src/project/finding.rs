@@ -13,7 +13,7 @@ use testbed::judge::Judge;
 use testbed::output::report::Report;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::plan::Plan;
-use testbed::run::result::{Cause, Failure, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Cause, RunResult, SeedReport, Symptom};
 use testbed::run::runner::Batch;
 use testbed::run::stacks;
 use testbed::spec::scenario::{Scenario, ScenarioFile, SystemUnderTest};
@@ -37,13 +37,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(super) fn new(plan: &Plan, report: SeedReport, result: RunResult) -> Self {
-        let runs_away = report.failures.iter().any(|failure| {
-            matches!(
-                failure,
-                Failure::Misbehaved { cause: Cause::RunsAway, .. }
-                    | Failure::NotReady { cause: Cause::RunsAway, .. }
-            )
-        });
+        let runs_away = report.failures.iter().any(|failure| failure.cause == Cause::RunsAway);
 
         let scenario = &plan.scenario;
         let needs_leader = scenario.cluster.nodes > 1 && !scenario.faults.is_empty();

@@ -15,7 +15,7 @@ use search::planner::Planner;
 use search::pool::{cores, map_until};
 use serde::Serialize;
 use testbed::error::Error;
-use testbed::judge::{Judge, Outcome};
+use testbed::judge::{Judge, Outcome, SoakCounts};
 use testbed::output::run_dir;
 use testbed::plan::Plan;
 use testbed::run::result::{Failure, SeedReport};
@@ -161,25 +161,24 @@ impl Scorer<'_> {
         Ok(last.map(|run| Run { file: file.clone(), ..run }))
     }
 
-    /// The first run of a search that fails. Some of its runs may test nothing, as in any soak.
+    /// The run that keeps a search from passing. The search is judged as a soak is.
     fn search(&self, plans: impl Iterator<Item = Plan> + Send) -> Result<Option<Run>, Unscored> {
-        let outcome = |run: &Run| {
-            let judge = Judge::of(&run.file.scenario);
-            let is_serious = judge.causes(&run.report).iter().any(|cause| judge.is_serious(cause));
-            match judge.run(&run.report).outcome {
-                Outcome::Inconclusive if is_serious => Outcome::Fail,
-                outcome => outcome,
-            }
+        // A run that has only tested too little may be made up for by the others.
+        let decides = |run: &Run| {
+            let counts = counts_of(std::slice::from_ref(run));
+            run.hides_its_leader
+                || counts.has_serious_doubt
+                || counts.judge().outcome > Outcome::Inconclusive
         };
-        let fails = |run: &Run| run.hides_its_leader || outcome(run) > Outcome::Inconclusive;
 
-        let mut runs = self.run_until(plans, fails)?;
-        let count = runs.len();
-        runs.retain(|run| fails(run) || !outcome(run).is_success());
+        let mut runs = self.run_until(plans, decides)?;
+        let passes = |runs: &[Run]| counts_of(runs).judge().outcome.is_success();
+        if passes(&runs) && !runs.last().is_some_and(decides) {
+            return Ok(None);
+        }
 
-        let is_too_weak = 2 * runs.len() > count;
-        let failed = runs.pop().filter(|last| fails(last) || is_too_weak);
-        Ok(failed.map(|run| self.with_own_file(run)).transpose()?)
+        runs.retain(|run| decides(run) || !passes(std::slice::from_ref(run)));
+        Ok(runs.pop().map(|run| self.with_own_file(run)).transpose()?)
     }
 
     /// Writes the scenario that a search has drawn, so that `replay` can repeat its run.
@@ -277,6 +276,15 @@ impl Scorer<'_> {
         let plans = seeds.iter().map(|seed| Plan::new(scenario.clone(), *seed));
         Ok(self.run_until(plans, Run::runs_away)?.into_iter().map(|run| run.report).collect())
     }
+}
+
+/// What the judge needs to know about the runs of a search.
+fn counts_of(runs: &[Run]) -> SoakCounts {
+    let mut counts = SoakCounts::default();
+    for run in runs {
+        counts.count(Judge::of(&run.file.scenario), &run.report);
+    }
+    counts
 }
 
 /// Whether a read returns a value that was never written. Replicas that diverge return old values.

@@ -127,7 +127,7 @@ fn system_that_does_not_recover_fails() {
 #[test]
 #[ignore = "long, needs applications"]
 fn what_an_interrupted_test_leaves_behind_is_no_failure() {
-    run("", "untidy tidy").assert(0, &["not judged: untidy"]);
+    run("", "untidy tidy").assert(0, &["excused: untidy fails"]);
     run("", "untidy").explains(3, &[]);
 }
 
@@ -137,7 +137,7 @@ fn what_an_interrupted_test_leaves_behind_is_no_failure() {
 fn soak_names_the_tests_that_it_does_not_judge() {
     let flags = "-s system.toml --seed 1 --runs 3";
     let soak = site().line(&format!("soak outage.toml {flags} -- sh tests.sh untidy tidy"));
-    assert!(soak.after("not judged ").ends_with("untidy"), "{}", soak.text);
+    assert!(soak.after("excused ").contains("untidy fails"), "{}", soak.text);
 }
 
 /// Regression: the only test that needed the database was excused, so a broken system passed.

@@ -143,17 +143,33 @@ fn crash_in_a_shutdown_is_seen_behind_a_shell() {
     }
 }
 
+/// Before Linux 6.15, only the tracer and the parent of a process learn how it has ended.
+fn backends_that_see_every_end() -> &'static [&'static str] {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = Vec::from_iter(release.split(['.', '-']).map_while(|part| part.parse().ok()));
+    if version >= vec![6_u32, 15] { &["virtual", "local"] } else { &["virtual"] }
+}
+
+/// Regression: only the first process of a host counted, and `restart` excused a crash.
+#[test]
+#[ignore = "long, needs applications"]
+fn crash_of_a_worker_or_under_a_restart_policy_fails_the_run() {
+    for backend in backends_that_see_every_end() {
+        let script = format!("sh -c 'sleep 4; kill -SEGV $$' & {REDIS}");
+        taken_down("pause", "", &script, &format!("--backend {backend}"))
+            .fails(&["node_stopped"], &["one of its processes", "SIGSEGV"]);
+    }
+
+    let script = format!("trap 'kill -SEGV $$' TERM; {REDIS} & wait");
+    taken_down("stop", "restart = 'always'", &script, "")
+        .fails(&["node_stopped"], &["shutting down"]);
+}
+
 /// Regression: in real time, a script between that shell and the server still hid the crash.
 #[test]
 #[ignore = "long, needs applications"]
 fn crash_in_a_shutdown_is_seen_behind_a_script() {
-    // Before Linux 6.15, only the tracer and the parent of a process learn how it has ended.
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let version = Vec::from_iter(release.split(['.', '-']).map_while(|part| part.parse().ok()));
-    let backends =
-        if version >= vec![6_u32, 15] { &["virtual", "local"][..] } else { &["virtual"] };
-
-    for backend in backends {
+    for backend in backends_that_see_every_end() {
         let ending_with = |last: &str| {
             let server = format!("trap 'sleep 0.2; {last}' TERM; {REDIS} & wait");
             let script = format!(r#"sh -c 'sh -c "$0"; sleep 1' "{server}""#);

@@ -23,7 +23,7 @@ use testbed::judge::Outcome;
 use testbed::output::report::Report;
 use testbed::output::run_dir::Reproduction;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::result::{Failure, Kind, RunResult, SeedReport};
 use testbed::run::runner::{Batch, run_plan};
 use testbed::spec::scenario::{ScenarioFile, SystemUnderTest};
 use testbed::spec::system::{SHIPPED, System};
@@ -129,7 +129,7 @@ fn a_backend_that_loses_writes_is_found_out() {
 #[test]
 fn a_run_that_shows_nothing_fails() {
     let (report, _) = run(Flaw::AnswersNothing, "[workload]\nrecovery_timeout = \"5s\"");
-    assert!(report.failures.contains(&Failure::TooFewOk { ok: 0, min_ok: 300 }));
+    assert!(report.failures.iter().any(|failure| failure.detail.starts_with("0 operations were")));
     assert!(
         report.verdict(PROGRESS).is_some_and(checker::Verdict::is_violated),
         "{:?}",
@@ -139,11 +139,15 @@ fn a_run_that_shows_nothing_fails() {
     assert!(answers_again.is_some_and(checker::Verdict::is_violated));
 
     let (report, _) = run(Flaw::NeverReady, "");
-    assert!(matches!(report.failures[..], [Failure::NotReady { .. }]), "{:?}", report.failures);
+    assert!(
+        matches!(report.failures[..], [Failure { kind: Kind::NotReady, .. }]),
+        "{:?}",
+        report.failures
+    );
 
     let (report, _) = run(Flaw::Nothing, "[workload]\nmin_ok = 1000");
     assert!(
-        matches!(report.failures[..], [Failure::TooFewOk { min_ok: 1000, .. }]),
+        matches!(report.failures[..], [Failure { kind: Kind::TooFewOk, ref detail, .. }] if detail.ends_with("1000")),
         "{:?}",
         report.failures
     );
@@ -154,7 +158,7 @@ fn a_fault_that_never_fires_fails_the_run() {
     let (report, _) =
         run(Flaw::Nothing, "[[fault]]\nwhen = \"writer(0) released\"\npause = \"writer(0)\"\n");
     let never =
-        Failure::NeverFired { fault: 1, what: "the writer of shard 0 is paused".to_owned() };
+        Failure::new(Kind::NeverFired, "fault 1 never fired (the writer of shard 0 is paused)");
     assert_eq!(report.failures, [never]);
     assert!(report.is_worth_keeping());
 }
@@ -170,7 +174,7 @@ fn unknown_verdict_is_inconclusive() {
 #[test]
 fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
     let (report, _) = run(Flaw::Panics, "");
-    let [Failure::Panicked { message }] = &report.failures[..] else {
+    let [Failure { kind: Kind::Panicked, detail: message, .. }] = &report.failures[..] else {
         panic!("{:?}", report.failures);
     };
     assert!(
@@ -179,7 +183,7 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
     );
 
     let (report, _) = run(Flaw::NodeStops, "");
-    let stopped = Failure::NodeStopped { node: Node(2), why: "the disk is full".to_owned() };
+    let stopped = Failure::stopped(Node(2), "the disk is full".to_owned());
     assert_eq!(report.failures, [stopped]);
 
     let summary = summary(Flaw::Panics, &scenario(""), 5);

@@ -64,6 +64,12 @@ struct Verdict {
     failed_checks: Vec<String>,
 }
 
+impl Table {
+    fn read(name: &str) -> Self {
+        toml::from_str(&fs::read_to_string(format!("{DIR}/table/{name}.toml")).unwrap()).unwrap()
+    }
+}
+
 impl Case {
     /// Describes each verdict of `run` that differs from its row.
     fn differences_of_run(&self) -> Vec<String> {
@@ -74,6 +80,30 @@ impl Case {
             row.difference(&site, &line)
         };
         self.rows.iter().filter_map(difference).collect()
+    }
+
+    /// Describes each broken server that no longer fails once it has a restart policy, and a
+    /// service beside it lists all failures as known.
+    fn differences_with_excuses(&self) -> Vec<String> {
+        let mut words = self.arguments.split(' ').skip_while(|word| *word != "--system");
+        let Some(system) = words.nth(1).and_then(|name| name.split(':').next()) else {
+            return Vec::new();
+        };
+
+        let difference = |row: &Row| {
+            let site = Site::new();
+            install(&site, &row.flaw);
+            let text = fs::read_to_string(site.path(system)).unwrap();
+            let policy = if text.contains("\nrestart =") { "" } else { "restart = 'always'\n" };
+            site.write(
+                system,
+                &format!("{policy}services.bystander.system = './bystander.toml'\n{text}"),
+            );
+
+            let ended = site.line(&format!("{} {}", COMMANDS[0], self.arguments));
+            (ended.code != 1).then(|| format!("{} {row:?}\n{}", self.arguments, ended.text))
+        };
+        self.rows.iter().filter(|row| row.exit == 1).filter_map(difference).collect()
     }
 
     /// Compares the commands, unless that is costly.
@@ -169,8 +199,7 @@ pub(crate) fn install(site: &Site, flaw: &str) {
 
 /// Tries all cases of one file of the table at once, and then its scripts.
 fn assert_no_differences(name: &str, differences: fn(&Case) -> Vec<String>) {
-    let table = fs::read_to_string(format!("{DIR}/table/{name}.toml")).unwrap();
-    let table: Table = toml::from_str(&table).unwrap();
+    let table = Table::read(name);
 
     let mut differences: Vec<String> = thread::scope(|scope| {
         let cases =
@@ -196,7 +225,7 @@ macro_rules! table {
     };
 }
 
-table!(files, histories, models, runs, secrets);
+table!(excuses, files, histories, models, runs, secrets);
 
 #[test]
 fn every_file_of_the_table_has_a_test() {
@@ -212,6 +241,25 @@ fn every_command_gives_the_verdict_of_the_table() {
     for name in FILES {
         assert_no_differences(name, Case::differences);
     }
+}
+
+/// Tries the broken servers of some cases with excuses that are not theirs.
+fn assert_no_excuse_helps(is_chosen: fn(&Case) -> bool) {
+    let cases = FILES.iter().flat_map(|name| Table::read(name).case).filter(is_chosen);
+    let differences = Vec::from_iter(cases.flat_map(|case| case.differences_with_excuses()));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn broken_server_fails_with_a_restart_policy_and_beside_known_failures() {
+    assert_no_excuse_helps(|case| !case.costly);
+}
+
+#[test]
+#[ignore = "nightly, needs virtual time"]
+fn every_broken_server_fails_with_a_restart_policy_and_beside_known_failures() {
+    assert_no_excuse_helps(|case| case.costly);
 }
 
 /// Regression: the exit code was 2, and the report had no failure.

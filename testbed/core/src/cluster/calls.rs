@@ -1,10 +1,13 @@
 //! The record of what the hosts have sent, written and logged, reduced to the kinds of their calls.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Endpoint;
+use serde::{Deserialize, Serialize};
+
 use crate::spec::scenario::{Call, CallKind};
 
 /// Maximum numbers of recorded calls, and of their kinds.
@@ -12,18 +15,24 @@ const CALLS_MAX: usize = 200_000;
 const KINDS_MAX: usize = 1_000;
 
 /// The calls of a run. Its size is bounded.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Calls {
     /// The calls since the workload began, in their order.
     pub made: Vec<CallRecord>,
     /// The calls of the first start. Their times count from there.
+    #[serde(skip)]
     pub of_start_up: Vec<CallRecord>,
     /// The shared copy of each kind.
+    #[serde(skip)]
     kinds: BTreeMap<CallKind, Arc<CallKind>>,
+    /// The time of each host's last call on a file, also beyond the limit.
+    #[serde(skip)]
+    last_writes: BTreeMap<Endpoint, Duration>,
 }
 
 /// One call.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallRecord {
     /// Time since the workload began.
     pub time: Duration,
@@ -63,6 +72,9 @@ impl Calls {
     /// Records a call.
     pub fn push(&mut self, time: Duration, host: Endpoint, seen: SeenCall<'_>) {
         let SeenCall { call, subject, is_resize } = seen;
+        if is_of_file(call) {
+            self.last_writes.insert(host, time);
+        }
         if !self.is_complete() {
             return;
         }
@@ -77,6 +89,22 @@ impl Calls {
         self.made.push(CallRecord { time, host, kind: kind.clone(), is_resize });
     }
 
+    /// The number of calls by which each host has changed its files in a period. Beyond the limit,
+    /// only its last one counts.
+    #[must_use]
+    pub fn writes(&self, period: &Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        let mut counts = BTreeMap::new();
+        for made in self.made.iter().filter(|made| period.contains(&made.time)) {
+            if is_of_file(made.kind.call) {
+                *counts.entry(made.host).or_default() += 1;
+            }
+        }
+        for (host, _) in self.last_writes.iter().filter(|(_, time)| period.contains(time)) {
+            counts.entry(*host).or_insert(1);
+        }
+        counts
+    }
+
     /// Whether no call is left out.
     #[must_use]
     pub fn is_complete(&self) -> bool {
@@ -87,4 +115,8 @@ impl Calls {
     pub fn kinds(&self) -> impl Iterator<Item = &CallKind> {
         self.kinds.keys()
     }
+}
+
+fn is_of_file(call: Call) -> bool {
+    !matches!(call, Call::Send | Call::Log)
 }

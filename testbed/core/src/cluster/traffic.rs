@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use super::Endpoint;
 
 /// A TCP port of a server, as one other machine uses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Upstream {
     /// The machine that connects.
     pub client: Endpoint,
@@ -42,6 +44,15 @@ impl Traffic {
             }
         }
         answered
+    }
+
+    /// The number of replies that the clients have got since an earlier moment.
+    pub(crate) fn replies_to_clients(&self, earlier: &Self) -> u64 {
+        let all = |traffic: &Self| {
+            let own = traffic.replies.iter().filter(|(one, _)| one.client == Endpoint::Clients);
+            own.map(|(_, count)| count).sum::<u64>()
+        };
+        all(self).saturating_sub(all(earlier))
     }
 
     /// The number of replicas among which a client chooses, if some of them have replied since an

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::text::counted;
 use serde::{Deserialize, Serialize};
 
-use super::{Judgement, Outcome};
+use super::{Judge, Judgement, Outcome};
+use crate::run::result::SeedReport;
 use crate::spec::scenario::SEEDS_TO_SHOW_VIOLATION;
 
 /// A soak passes only if at most one in this many runs is inconclusive.
@@ -99,6 +100,22 @@ impl ExpectedViolation {
 }
 
 impl SoakCounts {
+    /// Counts a run of a search that keeps no tally of its own.
+    pub fn count(&mut self, judge: Judge<'_>, run: &SeedReport) {
+        self.runs += 1;
+        let Judgement { outcome, failed_checks } = judge.run(run);
+        match outcome {
+            Outcome::Pass => {}
+            Outcome::KnownFailure => self.known_checks.extend(failed_checks),
+            Outcome::Inconclusive => {
+                self.inconclusive += 1;
+                self.has_serious_doubt |= judge.causes(run).iter().any(|one| judge.is_serious(one));
+            }
+            Outcome::Error => self.has_error = true,
+            Outcome::Fail => self.failed_checks.extend(failed_checks),
+        }
+    }
+
     /// Judges the soak.
     #[must_use]
     pub fn judge(&self) -> Judgement {

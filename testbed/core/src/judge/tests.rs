@@ -8,7 +8,7 @@ use checker::Guarantee::{Linearizable, MonotonicReads, NoLostWrite};
 use super::Outcome::{Error, Fail, Inconclusive, KnownFailure, Pass};
 use super::*;
 use crate::cluster::Endpoint;
-use crate::run::result::Cause;
+use crate::run::result::{Cause, Kind};
 use crate::spec::scenario::SEEDS_TO_SHOW_VIOLATION;
 use crate::spec::scenario::SystemUnderTest;
 use crate::spec::system::System;
@@ -50,7 +50,7 @@ fn failing(failure: Failure) -> SeedReport {
 }
 
 fn crash() -> Failure {
-    Failure::NodeStopped { node: Endpoint::Node(1), why: String::new() }
+    Failure::stopped(Endpoint::Node(1), String::new())
 }
 
 fn judgement(outcome: Outcome, names: &[&str]) -> Judgement {
@@ -79,32 +79,31 @@ fn run_has_the_same_judgement_alone_in_a_batch_and_in_a_replay() {
         (unknown(NoLostWrite), judgement(Inconclusive, &[])),
         (unknown(MonotonicReads), judgement(Pass, &[])),
         (failing(crash()), judgement(Fail, &["node_stopped"])),
-        (failing(Failure::CommandHangs { what: String::new() }), judgement(Fail, &["exit_code"])),
+        (failing(Failure::new(Kind::CommandHangs, String::new())), judgement(Fail, &["exit_code"])),
         (
-            failing(Failure::Misbehaved {
-                kind: Failure::NODE_STOPPED,
-                what: String::new(),
-                cause: Cause::Other,
-            }),
+            failing(Failure { cause: Cause::Exited, ..Failure::new(Kind::Misbehaved, "") }),
             judgement(Fail, &["node_stopped"]),
         ),
-        (failing(Failure::NoOkRead), judgement(Inconclusive, &[])),
-        (failing(Failure::not_ready(String::new())), judgement(Error, &[])),
-        (failing(Failure::Broken { what: String::new() }), judgement(Error, &[])),
-        (failing(Failure::Interrupted), judgement(Error, &[])),
+        (failing(Failure::new(Kind::NoOkRead, "")), judgement(Inconclusive, &[])),
+        (failing(Failure::new(Kind::NotReady, String::new())), judgement(Error, &[])),
+        (failing(Failure::new(Kind::Broken, String::new())), judgement(Error, &[])),
+        (failing(Failure::interrupted()), judgement(Error, &[])),
     ] {
         assert_eq!(judge.run(&run), expected);
         assert_eq!(judge.replay(&run, WHOLE), expected);
         assert_eq!(judge.batch(&[passing(), run]), expected);
     }
-    assert_eq!(judge.symptom(&Symptom::Asserted("sorted".into())), Fail);
+    assert_eq!(judge.symptom(&Symptom::Asserted("sorted".into(), Vec::new())), Fail);
 }
 
 #[test]
 fn only_the_worst_symptoms_are_causes() {
     let scenario = scenario("");
     let judge = Judge::of(&scenario);
-    let run = SeedReport { failures: vec![crash(), Failure::NoOkRead], ..violating(Linearizable) };
+    let run = SeedReport {
+        failures: vec![crash(), Failure::new(Kind::NoOkRead, "")],
+        ..violating(Linearizable)
+    };
     assert_eq!(judge.causes(&run), [Symptom::Failed(crash())]);
 
     let runs = [run, violating(NoLostWrite)];
@@ -134,11 +133,11 @@ fn known_failure_fails_if_it_is_sought() {
 fn vacuous_run_of_our_own_scenario_fails_except_in_a_finding() {
     let scenario = scenario("");
     let judge = Judge { is_built_in: true, ..Judge::of(&scenario) };
-    assert_eq!(judge.failure(&Failure::NoOkRead), Fail);
+    assert_eq!(judge.failure(&Failure::new(Kind::NoOkRead, "")), Fail);
 
     let judge = judge.seeking(Sought::Recorded("linearizable"));
-    assert_eq!(judge.failure(&Failure::NoOkRead), Inconclusive);
-    assert_eq!(judge.failure(&Failure::not_ready(String::new())), Fail);
+    assert_eq!(judge.failure(&Failure::new(Kind::NoOkRead, "")), Inconclusive);
+    assert_eq!(judge.failure(&Failure::new(Kind::NotReady, String::new())), Fail);
 }
 
 #[test]
@@ -245,9 +244,9 @@ fn bad_luck_is_no_serious_doubt() {
     let scenario = scenario("");
     let judge = Judge::of(&scenario);
 
-    assert!(!judge.is_serious(&Symptom::Failed(Failure::NoOkRead)));
+    assert!(!judge.is_serious(&Symptom::Failed(Failure::new(Kind::NoOkRead, ""))));
     assert!(!judge.is_serious(&Symptom::Unknown(PROGRESS)));
-    assert!(judge.is_serious(&Symptom::Failed(Failure::OutOfReach { what: String::new() })));
+    assert!(judge.is_serious(&Symptom::Failed(Failure::new(Kind::OutOfReach, String::new()))));
     assert!(judge.is_serious(&Symptom::Unknown(Promise::AnswersAgain.into())));
     assert!(Judge { is_built_in: true, ..judge }.is_serious(&Symptom::Unknown(PROGRESS)));
 }

@@ -23,7 +23,7 @@ use crate::name::Name;
 use crate::run::backend::Backend;
 use crate::run::redaction::Redaction;
 use crate::run::repeat;
-use crate::run::result::{Claim, RunResult, SeedReport};
+use crate::run::result::{Claim, Excused, RunResult, SeedReport};
 use crate::run::subject::Subject;
 use crate::spec::scenario::{Scenario, Transport};
 use crate::units::HumanDuration;
@@ -345,6 +345,8 @@ struct VerdictFile<'a> {
     failures: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    excused: Vec<ExcusedEntry<'a>>,
     guarantees: Vec<GuaranteeVerdict<'a>>,
     /// The promises of the system on which the workload gives no verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -389,6 +391,14 @@ impl Counts {
             report.statistics.as_ref().map_or(report.ok() as usize, |statistics| statistics.ok);
         (counts.ok == summarized).then_some(counts)
     }
+}
+
+/// An excuse, with its sentence for the page.
+#[derive(Serialize)]
+struct ExcusedEntry<'a> {
+    text: String,
+    #[serde(flatten)]
+    excused: &'a Excused,
 }
 
 #[derive(Serialize)]
@@ -439,6 +449,10 @@ impl<'a> VerdictFile<'a> {
             counts: Counts::of_workload(scenario, report, &result.history),
             failures: report.failures.iter().map(ToString::to_string).collect(),
             notes: report.notes.clone(),
+            excused: Vec::from_iter(
+                (report.excused.iter())
+                    .map(|excused| ExcusedEntry { text: excused.to_string(), excused }),
+            ),
             guarantees: report.verdicts.iter().map(entry).collect(),
             not_checked: scenario.checks().unchecked_promises(),
             longest_gap: report.longest_gap.as_ref(),

@@ -18,7 +18,7 @@ use crate::name::Name;
 use crate::output::run_dir::{self, Reproduction};
 use crate::run::assertions::Assertions;
 use crate::run::cost::CallCounts;
-use crate::run::result::{Failure, SeedReport};
+use crate::run::result::{Excused, Failure, SeedReport};
 use crate::run::runner::Batch;
 use crate::run::statistics::Statistics;
 use crate::spec::scenario::{Cost, Scenario};
@@ -69,6 +69,9 @@ pub struct BatchSummary {
     pub longest_gap: Option<LongestGap>,
     /// Seeds whose run failed, with the reasons. The worst come first.
     pub failed: Vec<FailedSeed>,
+    /// The symptoms that have not counted, in all seeds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excused: Vec<ExcusedInSeed>,
     /// The notes of one seed: the one to look at first, or else the first that has some.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -110,6 +113,24 @@ pub struct FailedSeed {
     pub seed: u64,
     /// Reasons, one for each failure.
     pub why: Vec<String>,
+}
+
+/// An excuse that a seed has needed.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ExcusedInSeed {
+    /// The seed.
+    pub seed: u64,
+    /// The excuse, and what it covers.
+    #[serde(flatten)]
+    pub excused: Excused,
+}
+
+fn excused(reports: &[SeedReport]) -> Vec<ExcusedInSeed> {
+    let of_seed = |report: &SeedReport| {
+        let seed = report.seed;
+        report.excused.clone().into_iter().map(move |excused| ExcusedInSeed { seed, excused })
+    };
+    reports.iter().flat_map(of_seed).collect()
 }
 
 /// The notes of the first report that has some, each with its seed.
@@ -201,6 +222,7 @@ impl BatchSummary {
             not_checked: scenario.checks().unchecked_promises(),
             longest_gap: longest_gap(reports),
             failed,
+            excused: excused(reports),
         }
     }
 

@@ -305,6 +305,9 @@ impl TimelineWriter {
             for note in &report.notes {
                 writeln!(text, "Note: {note}")?;
             }
+            for excused in &report.excused {
+                writeln!(text, "Excused: {excused}")?;
+            }
         }
         for failure in &report.failures {
             let outcome = Judge::of(scenario).failure(failure);

@@ -4,7 +4,7 @@
 //! Outside of Antithesis, an SDK writes one line of JSON for each assertion that it knows of, and
 //! for its first success and its first failure, to the file that [`VARIABLE`] names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
 
 use checker::text::{printable, shortened};
@@ -22,7 +22,13 @@ const DETAILS_MAX: usize = 300;
 
 /// The assertions of one run or of many, by their messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assertions(BTreeMap<String, Outcome>);
+#[serde(transparent)]
+pub struct Assertions {
+    outcomes: BTreeMap<String, Outcome>,
+    /// Of a run that has just ended: the machines on which each has failed.
+    #[serde(skip)]
+    culprits: BTreeMap<String, BTreeSet<String>>,
+}
 
 /// What is known of an assertion. A later variant outweighs an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -98,7 +104,7 @@ impl Assertions {
             let values = serde_json::Deserializer::from_slice(&line).into_iter::<Value>();
             let lines = values.map_while(Result::ok).flat_map(serde_json::from_value);
             for Line { antithesis_assert: report } in lines {
-                self.add(printable(&report.message).into(), report.outcome(program));
+                self.add_of(program, printable(&report.message).into(), report.outcome(program));
             }
         }
     }
@@ -116,19 +122,31 @@ impl Assertions {
             Outcome::Failed(format!("{program} has logged a line that matches `{pattern}`: {line}"))
         });
 
-        self.add(format!("no log has {pattern}"), outcome);
+        self.add_of(program, format!("no log has {pattern}"), outcome);
     }
 
     /// Adds the assertions of another run.
     pub fn merge(&mut self, other: &Self) {
-        for (message, outcome) in other.0.clone() {
+        for (message, outcome) in other.outcomes.clone() {
             self.add(message, outcome);
         }
     }
 
+    /// The names of the machines on which an assertion has failed.
+    pub(super) fn culprits(&self, message: &str) -> Vec<String> {
+        self.culprits.get(message).into_iter().flatten().cloned().collect()
+    }
+
+    fn add_of(&mut self, program: &str, message: String, outcome: Outcome) {
+        if matches!(outcome, Outcome::Failed(_)) {
+            self.culprits.entry(message.clone()).or_default().insert(program.to_owned());
+        }
+        self.add(message, outcome);
+    }
+
     /// Keeps the weightier outcome of an assertion. Of several failures, the first stays.
     fn add(&mut self, message: String, outcome: Outcome) {
-        let known = self.0.entry(message).or_insert(Outcome::Unmet);
+        let known = self.outcomes.entry(message).or_insert(Outcome::Unmet);
         if outcome > *known && !matches!(known, Outcome::Failed(_)) {
             *known = outcome;
         }
@@ -137,12 +155,12 @@ impl Assertions {
     /// Number of assertions.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.outcomes.len()
     }
 
     /// The messages of those that should be true in some run, and never were.
     pub fn unmet(&self) -> impl Iterator<Item = &str> {
-        self.0
+        self.outcomes
             .iter()
             .filter(|(_, outcome)| **outcome == Outcome::Unmet)
             .map(|(message, _)| message.as_str())
@@ -150,7 +168,7 @@ impl Assertions {
 
     /// The messages of those that have failed, each with a sentence about its first failure.
     pub fn failed(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().filter_map(|(message, outcome)| match outcome {
+        self.outcomes.iter().filter_map(|(message, outcome)| match outcome {
             Outcome::Failed(why) => Some((message.as_str(), why.as_str())),
             Outcome::Unmet | Outcome::Met => None,
         })

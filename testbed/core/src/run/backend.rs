@@ -44,6 +44,12 @@ pub trait Backend: Send + Sync {
         Ok(BTreeMap::new())
     }
 
+    /// A hash of what its programs get besides their scenario and their files, such as variables
+    /// and images. `None` if that is not known, so that nothing about its runs is cached.
+    fn given(&self, _scenario: &Scenario) -> Option<String> {
+        None
+    }
+
     /// Bytes of memory that a run needs besides its history.
     fn memory(&self, _scenario: &Scenario) -> u64 {
         0

@@ -8,6 +8,7 @@
 //! Each command is an operation of the history: `ok` if it exits with 0, and otherwise `fail`. That
 //! is how tests are judged that were written for faults. `commands/recovery.rs` has all others.
 
+mod control;
 mod output;
 mod recovery;
 mod timeline;
@@ -27,10 +28,11 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+pub(super) use self::control::{doubt_skips, usual_skips};
 use self::output::{FailedTest, Output};
-pub(super) use self::recovery::doubt_skips;
-use super::result::{Failure, LastCommand, Symptom};
-use super::{RunAside, effect};
+pub(super) use self::recovery::FRAGILE;
+use super::result::{Failure, Kind, LastCommand, Symptom};
+use super::{Aside, effect};
 use crate::cluster::record::{ClientId, RunRecorder};
 use crate::cluster::{Cluster, RunningCommand, TestCase, TestStatus};
 use crate::nemesis::{FaultResult, Nemesis};
@@ -61,6 +63,8 @@ pub(super) struct Commands<'a> {
     /// Completes when all faults are over.
     faults: Shared<BoxFuture<'static, Vec<FaultResult>>>,
     failures: Mutex<Vec<Failure>>,
+    /// The failures of the tests that can fail without faults, too.
+    fragile: Mutex<Vec<Failure>>,
     tests: Mutex<Vec<TestCase>>,
     last: Mutex<LastCommand>,
     /// The number of attempts to pass that have begun after the faults.
@@ -111,6 +115,7 @@ impl<'a> Commands<'a> {
             record: nemesis.record(),
             faults: join_all(results).boxed().shared(),
             failures: Mutex::default(),
+            fragile: Mutex::default(),
             tests: Mutex::default(),
             last: Mutex::default(),
             attempts_after_faults: Mutex::default(),
@@ -120,7 +125,7 @@ impl<'a> Commands<'a> {
     }
 
     /// Performs the workload.
-    pub(super) async fn drive(&self, command: &CommandLine, plan: &Plan, aside: Option<RunAside>) {
+    pub(super) async fn drive(&self, command: &CommandLine, plan: &Plan, aside: Option<Aside>) {
         sleep(LEAD_IN).await;
         let judged = self.scenario.judged().filter(|_| !self.scenario.faults.is_empty());
         self.notes.lock().extend(judged.map(|judged| judged.sentence().to_owned()));
@@ -177,7 +182,7 @@ impl<'a> Commands<'a> {
             Ok(command) => command,
             Err(error) => {
                 let what = format!("cannot start {}: {error}", shown(words));
-                self.failures.lock().push(Failure::BadWorkload { what });
+                self.failures.lock().push(Failure::new(Kind::BadWorkload, what));
                 return None;
             }
         };
@@ -285,12 +290,17 @@ impl<'a> Commands<'a> {
             None => return,
         };
         let what = format!("{} {why}{}", shown(words), output.end());
-        self.failures.lock().push(Failure::NothingTested { what });
+        self.failures.lock().push(Failure::new(Kind::NothingTested, what));
     }
 
     /// The tests that the commands have reported.
     pub(super) fn take_tests(&self) -> Vec<TestCase> {
         std::mem::take(&mut self.tests.lock())
+    }
+
+    /// The failures that have the excuse [`FRAGILE`].
+    pub(super) fn take_fragile(&self) -> Vec<Failure> {
+        std::mem::take(&mut self.fragile.lock())
     }
 
     /// What else the last command has shown.
@@ -312,7 +322,7 @@ impl<'a> Commands<'a> {
         let unresolved = command.unresolved_names();
         if let Some(why) = mistake(words, status) {
             let what = format!("{shown} {why}{}", output.end());
-            return failures.push(Failure::BadWorkload { what });
+            return failures.push(Failure::new(Kind::BadWorkload, what));
         }
         if self.scenario.promises().expected(Check::EXIT_CODE) != Expectation::Holds {
             return;
@@ -327,7 +337,7 @@ impl<'a> Commands<'a> {
                 HumanDuration(self.timeout()),
                 output.end()
             );
-            return failures.push(Failure::CommandHangs { what });
+            return failures.push(Failure::new(Kind::CommandHangs, what));
         };
 
         let lookup = unresolved.first().map_or(String::new(), |name| {
@@ -344,18 +354,17 @@ impl<'a> Commands<'a> {
 
         // A known test must not hide a panic or an abort of the runner.
         let is_known = |test: &FailedTest| {
-            let failure = Failure::CommandFailed { test: test.name.clone(), what: String::new() };
-            Symptom::Failed(failure).is_known(self.scenario)
+            Symptom::Failed(failed_test(&test.name, "")).is_known(self.scenario)
         };
         let is_explained =
             status.code().is_some_and(|code| !tests.is_empty() && OF_FAILED_TESTS.contains(&code));
         if !is_explained && tests.iter().all(is_known) {
             let what = format!("{shown} {how}{}", output.end());
-            failures.push(Failure::CommandFailed { test: file_name(&words[0]), what });
+            failures.push(failed_test(&file_name(&words[0]), &what));
         }
         for test in tests {
             let what = format!("{} {how}{}", test.name, test.excerpt);
-            failures.push(Failure::CommandFailed { test: test.name, what });
+            failures.push(failed_test(&test.name, &what));
         }
     }
 
@@ -364,9 +373,8 @@ impl<'a> Commands<'a> {
         let time = seconds(nanoseconds(self.record.now()));
         let results = self.end_faults().await;
         let mut of_faults = effect::failures(self.scenario, self.nemesis, results);
-        let is_unfired = |failure: &Failure| {
-            matches!(failure, Failure::NeverFired { .. } | Failure::NoDrawnFault { .. })
-        };
+        let is_unfired =
+            |failure: &Failure| matches!(failure.kind, Kind::NeverFired | Kind::NoDrawnFault);
 
         let mut failures = std::mem::take(&mut *self.failures.lock());
         failures.dedup(); // Copies of a parallel driver may fail at the same moment.
@@ -379,11 +387,16 @@ impl<'a> Commands<'a> {
                 "the command ended at {time}, before any fault had hit; it must use the system \
                  until a fault comes, or the fault must come earlier"
             );
-            failures.push(Failure::CommandMissedFaults { why });
+            failures.push(Failure::new(Kind::CommandMissedFaults, why));
         }
         failures.extend(of_faults);
         failures
     }
+}
+
+/// The failure of a test, or of a program that names none.
+fn failed_test(name: &str, detail: &str) -> Failure {
+    Failure::new(Kind::CommandFailed, detail).labelled(name)
 }
 
 /// The number of tests that a command has skipped. Some runners count them, but do not name them.

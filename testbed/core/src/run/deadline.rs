@@ -10,12 +10,16 @@ use checker::outcome::{self, Data};
 use checker::{Event, EventKind, Evidence, Guarantee, History, Operation, Value, Verdict};
 
 use super::result::{RunResult, SeedReport};
+use super::standard::{Standard, counts_as_answer};
 use super::statistics::has_only_reads;
 use crate::fault_event::FaultPeriods;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::check::{Recovery, end_of};
 use crate::workload::{Check, Function, Judged};
+
+/// Number of the first calls of a node after the deadline that show how well it serves by then.
+const SAMPLE: usize = 40;
 
 /// Violates `answers_again` if the system has recovered, but too late.
 pub(super) fn check(
@@ -25,7 +29,9 @@ pub(super) fn check(
     report: &mut SeedReport,
 ) {
     let Some(timeout) = scenario.workload.recovery_timeout else { return };
-    let Some(healed_at) = FaultPeriods::of(&result.events).end() else { return };
+    let faults = FaultPeriods::of(&result.events);
+    let Some(healed_at) = faults.end() else { return };
+    let calm_until = faults.0.values().map(|period| period.start).min().unwrap_or(0);
     if scenario.command().is_some() && scenario.variant().recovery_timeout().is_some() {
         let note = if scenario.judged() == Some(Judged::AfterRecovery) {
             "recovery_timeout counts from the command's first attempt after the faults"
@@ -49,6 +55,7 @@ pub(super) fn check(
             && verdict.holds()
             && let Some(mut evidence) = recovery
                 .outage(scenario, history)
+                .or_else(|| recovery.relapses(scenario, history, calm_until))
                 .or_else(|| recovery.late_data(data, &result.history, history))
                 .or_else(|| scenario.workload.kind.late_answer(history, recovery))
         {
@@ -62,17 +69,44 @@ pub(super) fn check(
 impl Recovery {
     /// Finds a function that has got its first answer after the faults too late.
     fn outage(self, scenario: &Scenario, history: &History) -> Option<Evidence> {
-        let mut by_function: BTreeMap<_, Vec<&Operation>> = BTreeMap::new();
-        for call in history.operations().iter().filter(|call| end_of(call) > self.healed_at) {
-            // A transaction that only reads says nothing about those that write.
-            if call.f() != Function::TXN.name() || !has_only_reads(call.input()) {
-                by_function.entry(function_of(call)).or_default().push(call);
-            }
-        }
-
-        by_function.into_iter().find_map(|(function, calls)| {
+        by_function(history).into_iter().find_map(|(function, mut calls)| {
+            calls.retain(|call| end_of(call) > self.healed_at);
             let last = self.last_failure(scenario, calls)?;
             let why = format!("{function} still failed {}", self.after_faults(last));
+            Some(history.evidence(why, [last]))
+        })
+    }
+
+    /// Finds a function that has got answers in time, but only by luck: right after the deadline,
+    /// it is less than half as good as before the faults at every node.
+    fn relapses(self, scenario: &Scenario, history: &History, calm_until: u64) -> Option<Evidence> {
+        by_function(history).into_iter().find_map(|(function, calls)| {
+            let standard = Standard::of(scenario, &calls, calm_until);
+            let mut by_node: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
+            for call in calls.into_iter().filter(|call| call.invocation().time > self.due_at) {
+                let node = scenario.sessions().node_of_process(call.process());
+                by_node.entry(node).or_default().push(call);
+            }
+            by_node.values_mut().for_each(|calls| calls.truncate(SAMPLE));
+
+            let works = |call: &Operation| counts_as_answer(scenario, call);
+            let is_poor = |calls: &Vec<&Operation>| {
+                let answered = calls.iter().filter(|call| works(call)).count();
+                (answered as f64) < standard.share() / 2.0 * calls.len() as f64
+            };
+            if !standard.is_measured() || !by_node.values().all(is_poor) {
+                return None;
+            }
+
+            // A node that fails from some time on may only have ceased to lead.
+            let recovers_again = |calls: &&Vec<&Operation>| {
+                calls.windows(2).filter(|pair| !works(pair[0]) && works(pair[1])).count() > 1
+            };
+            let sample =
+                by_node.values().filter(|calls| calls.len() == SAMPLE).find(recovers_again)?;
+            let last = *sample.iter().rfind(|call| !works(call))?;
+            let why =
+                format!("most attempts of {function} still failed {}", self.after_faults(last));
             Some(history.evidence(why, [last]))
         })
     }
@@ -83,11 +117,7 @@ impl Recovery {
         scenario: &Scenario,
         mut calls: Vec<&'h Operation>,
     ) -> Option<&'h Operation> {
-        // A function of the user may be right to fail.
-        let may_fail = scenario.workload.kind.is_custom();
-        let is_answered = |call: &&Operation| {
-            call.is_ok() || call.refusal().is_some() || (may_fail && call.is_failed())
-        };
+        let is_answered = |call: &&Operation| counts_as_answer(scenario, call);
         calls.sort_by_key(|call| end_of(call));
         let (failed, rest) =
             calls.split_at(calls.iter().position(is_answered).unwrap_or(calls.len()));
@@ -164,6 +194,17 @@ impl Recovery {
         let witnesses = loss.positions().filter_map(|position| history.invoked_at(position));
         Some(history.evidence(why, witnesses.map(|(_, operation)| operation)))
     }
+}
+
+fn by_function(history: &History) -> BTreeMap<&str, Vec<&Operation>> {
+    let mut by_function: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for call in history.operations() {
+        // A transaction that only reads says nothing about those that write.
+        if call.f() != Function::TXN.name() || !has_only_reads(call.input()) {
+            by_function.entry(function_of(call)).or_default().push(call);
+        }
+    }
+    by_function
 }
 
 /// The keys that an operation shows, if it changes none.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent};
 
-use super::result::Failure;
+use super::result::{Failure, Kind};
 use crate::fault_event::{FaultEvent, Phase};
 use crate::nemesis::{FaultResult, Nemesis};
 use crate::spec::scenario::{FaultKind, Scenario, ScheduledFault};
@@ -22,32 +22,44 @@ pub(super) fn failures(
 ) -> Vec<Failure> {
     let mut failures = Vec::new();
     if let Some(why) = nemesis.refusal() {
-        failures.push(Failure::FaultFailed { why });
+        failures.push(Failure::new(Kind::FaultFailed, why));
     }
 
     let drawn = results.get(scenario.generated.first()..).unwrap_or_default();
     if !drawn.is_empty() && drawn.iter().all(|result| *result == FaultResult::Skipped) {
-        failures.push(Failure::NoDrawnFault { drawn: drawn.len() });
+        let detail = format!(
+            "no drawn fault found its target in time ({} drawn); let the faults last longer, or \
+             check the roles if the system has any",
+            drawn.len()
+        );
+        failures.push(Failure::new(Kind::NoDrawnFault, detail));
     }
 
     for (index, result) in results.into_iter().enumerate() {
-        let fault = index + 1;
         let what = nemesis.describe(index);
+        let never_fired = format!("fault {} never fired ({what})", index + 1);
         failures.push(match nemesis.with_effect_of_change(index, result) {
             FaultResult::Fired | FaultResult::Skipped => continue,
-            FaultResult::Failed(why) => Failure::Operator { what: format!("{what}: {why}") },
-            FaultResult::Broken(why) => Failure::FaultFailed { why: format!("{what}: {why}") },
-            FaultResult::NotRecovered(what) => Failure::Unfinished { what },
-            FaultResult::Never => Failure::NeverFired { fault, what },
-            FaultResult::NoEffect(why) => Failure::NoEffect { fault, what, why },
+            FaultResult::Failed(why) => Failure::new(Kind::Operator, format!("{what}: {why}")),
+            FaultResult::Broken(why) => Failure::new(Kind::FaultFailed, format!("{what}: {why}")),
+            FaultResult::NotRecovered(what) => Failure::new(Kind::Unfinished, what),
+            FaultResult::Never => Failure::new(Kind::NeverFired, never_fired),
+            FaultResult::NoEffect(why) => no_effect(index, &what, &why),
             FaultResult::Vacant(target) => {
                 let why = format!("no node was {target} before the workload ended");
-                Failure::NoTarget { fault, what, why }
+                Failure::new(Kind::NoTarget, why).labelled(never_fired)
             }
-            FaultResult::NodeKeptRunning(node) => Failure::NodeKeptRunning { node, what },
+            FaultResult::NodeKeptRunning(node) => {
+                let detail = format!("{node} kept running after its disk had failed ({what})");
+                Failure::new(Kind::NodeKeptRunning, detail).on(node)
+            }
         });
     }
     failures
+}
+
+fn no_effect(index: usize, what: &str, why: &str) -> Failure {
+    Failure::new(Kind::NoEffect, format!("fault {} had no effect ({what}): {why}", index + 1))
 }
 
 /// The faults that have taken effect. That of a disk does so only when it hits.
@@ -93,7 +105,6 @@ pub(super) fn without_traffic(
         // However short it is, a power loss also hits what the earlier operations have written.
         let hits_earlier = scheduled.fault.kind() == FaultKind::PowerLoss;
 
-        let fault = index + 1;
         if let Some(begin) = time_of(events, index, Phase::Begin)
             && let Some(end) = time_of(events, index, Phase::End)
             && workload.load.factor_before(Duration::from_nanos(end)) > 0.0
@@ -106,7 +117,7 @@ pub(super) fn without_traffic(
                 Duration::from_nanos(end).as_secs_f64(),
             );
             let what = Wording::new(scenario.topology()).scheduled(scheduled);
-            failures.push(Failure::NoEffect { fault, what, why });
+            failures.push(no_effect(index, &what, &why));
         }
     }
     failures

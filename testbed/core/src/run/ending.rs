@@ -4,12 +4,14 @@
 //! 2. A write to each shard, until it is `ok`, shows that the shard works again. Open streams,
 //!    also those of the workload, must deliver such a write.
 //! 3. Each node that should serve is asked for all data (`ending/reads.rs`).
-//! 4. The other kinds of operations show that they work again (`ending/revival.rs`).
+//! 4. Each kind of operation shows that it works as it did before (`ending/revival.rs`).
+//! 5. Each replica shows that it stores new data again (`ending/replicas.rs`).
 //!
 //! Each step is repeated [with patience](crate::cluster::patience).
 
 mod duties;
 mod reads;
+mod replicas;
 mod revival;
 
 use std::collections::BTreeSet;
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use checker::text::printable;
 use checker::{EventKind, History, NodeEventKind};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -26,7 +29,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 pub(super) use self::revival::works_again;
-use super::result::{Failure, Shortfall};
+use super::result::{Failure, Kind, Shortfall};
 use crate::cluster::record::RunRecorder;
 use crate::cluster::session::Session;
 use crate::cluster::{Cluster, Endpoint};
@@ -88,6 +91,7 @@ impl FinalPhase<'_> {
             return self.await_write(&probes).await;
         }
 
+        let settled_at = self.record.now();
         let mut failures = Vec::new();
         let mut sessions = Vec::new();
         let mut is_readable = true;
@@ -132,12 +136,12 @@ impl FinalPhase<'_> {
             }
             if *self.shortfall.lock() == Some(Shortfall::Stuck) {
                 let what = "writes are acknowledged after the last fault, but do not show";
-                failures.push(Failure::Unfinished { what: what.to_owned() });
+                failures.push(Failure::new(Kind::Unfinished, what));
             }
             if needs_write && is_readable && self.shortfall.lock().is_none() {
                 let what = "some data could not be read within recovery_timeout after the last \
                             fault, but only after a further write";
-                failures.push(Failure::Unfinished { what: what.to_owned() });
+                failures.push(Failure::new(Kind::Unfinished, what));
             }
         }
 
@@ -145,8 +149,21 @@ impl FinalPhase<'_> {
 
         if failures.is_empty() && is_readable && self.plan.scenario.checks().has_answers_again() {
             failures.extend(self.revive(sessions).await);
+            if failures.is_empty() {
+                failures.extend(self.await_replicas(settled_at).await);
+            }
         }
         failures
+    }
+
+    /// Blames a single node that does not work again, unless an operator may have told it to stop.
+    fn stuck_node(&self, what: String) -> Failure {
+        let mut actions = self.plan.scenario.actions();
+        if actions.any(|action| action.rule.is_command() && action.rule.service.is_none()) {
+            let doubt = "check whether an action has told the node to refuse";
+            return Failure::new(Kind::MayBeStuck, format!("{what}; {doubt}"));
+        }
+        Failure::new(Kind::Unfinished, what)
     }
 
     /// Notes the time at which the system takes writes again.
@@ -265,8 +282,7 @@ impl FinalPhase<'_> {
                 if wait.is_over() && attempts % sessions.len() == 0 {
                     // The default key may belong to any of the fixed shards.
                     let knows_shard = self.plan.scenario.variant().has_moving_shards();
-                    let shard = knows_shard.then_some(u64::from(*shard));
-                    failures.push(Failure::NotRecovered { shard, error });
+                    failures.push(not_recovered(knows_shard.then_some(*shard), &error));
                     break;
                 }
                 if attempts % sessions.len() == 0 {
@@ -326,6 +342,17 @@ impl FinalPhase<'_> {
         task.await.expect("a final session does not panic");
         reported.await.expect("a final session reports")
     }
+}
+
+/// The failure of a shard, or of a system without shards, that takes no write.
+fn not_recovered(shard: Option<u32>, error: &str) -> Failure {
+    let label = shard.map(|shard| format!("shard {shard}"));
+    let detail = format!(
+        "{} accepted no write within recovery_timeout after the last fault; the last error is: {}",
+        label.as_deref().unwrap_or("the cluster"),
+        printable(error)
+    );
+    Failure { label, ..Failure::new(Kind::NotRecovered, detail) }
 }
 
 /// Follows a stream until it has caught up, or has stood still for `patience`. The checks of the

@@ -13,7 +13,7 @@ use checker::{Event, EventKind, Gap, Guarantee, NodeEvent};
 
 use crate::cluster::record::RunRecorder;
 use crate::fault_event::FaultPeriods;
-use crate::run::result::Failure;
+use crate::run::result::{Failure, Kind};
 use crate::spec::scenario::{Expectation, Fault, Scenario};
 use crate::units::nanoseconds;
 use crate::wording::Wording;
@@ -82,7 +82,7 @@ fn check_during(
     let of_shard = if has_shards { format!(" of shard {shard}") } else { String::new() };
     let during = Wording::new(scenario.topology()).condition(fault);
     let what = format!("no {kind}{of_shard} succeeded during {during}");
-    Some(Failure::BrokenPromise { what })
+    Some(Failure::new(Kind::BrokenPromise, what))
 }
 
 /// Returns the first wait for a write that is longer than the faults around it explain.
@@ -127,6 +127,6 @@ pub(super) fn check_outages(
             gap.shard,
             limit.as_millis(),
         );
-        Some(Failure::BrokenPromise { what })
+        Some(Failure::new(Kind::BrokenPromise, what))
     })
 }

@@ -1,6 +1,8 @@
 //! Result of one run, before and after its history is checked.
 
 pub mod crash;
+mod excuse;
+mod exit;
 mod failure;
 pub mod stacks;
 mod symptom;
@@ -9,11 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use checker::maelstrom::Promise;
 use checker::{Event, Gap, NodeEvent, Verdict};
 pub use report::{Claim, ClaimSource};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-pub use self::failure::{Cause, Failure};
+pub use self::excuse::{Excuse, Excused, Span};
+pub use self::exit::{Exit, Sequel, Status};
+pub use self::failure::{Blame, Cause, Failure, Kind, Trait};
 use self::stacks::{Incidents, Stacks};
 pub use self::symptom::Symptom;
 use crate::cluster::calls::Calls;
@@ -28,28 +33,32 @@ use crate::run::statistics::Statistics;
 use crate::workload::Check;
 
 /// What the last command of a run has shown, besides its exit code and its tests.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct LastCommand {
     /// The number of tests that it has skipped, named or not, if it has passed.
     pub skipped: usize,
-    /// The tests whose failure does not count, since they can fail without faults.
-    pub not_judged: BTreeSet<String>,
     /// In a control run: the upstreams that have replied meanwhile.
     pub answered: BTreeSet<Upstream>,
 }
 
-/// Result of a run, before its history is checked.
-#[derive(Clone, Debug, Default)]
+/// Result of a run, before its history is checked. What is serialized is its *record*: all that its
+/// verdict depends on. The rest serves to explain and to repeat the run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct RunResult {
     /// Invocations and completions of the clients.
     pub history: Vec<Event>,
     /// Events of the nodes, and the faults.
     pub events: Vec<NodeEvent>,
     /// Messages between the nodes; empty if the backend does not record them.
+    #[serde(skip)]
     pub messages: Vec<Message>,
     /// Of servers in virtual time: the traffic between their machines.
+    #[serde(skip)]
     pub wire: Wire,
     /// Of servers: the answers to the probe of the role `leader`, and the ends of processes.
+    #[serde(skip)]
     pub claims: Vec<Claim>,
     /// For stdio nodes: their lines on stderr.
     pub printed: Vec<LogLine>,
@@ -60,21 +69,27 @@ pub struct RunResult {
     /// For stdio nodes: the amount of their messages.
     pub traffic: Option<Traffic>,
     /// Of programs in virtual time: what the run depends on.
+    #[serde(skip)]
     pub inputs: Option<Inputs>,
     /// Of programs in virtual time: a hash of all their system calls, and of the bytes they wrote.
+    #[serde(skip)]
     pub digest: Option<u64>,
     /// Of a fork: that hash at the end of each millisecond before the fork in which a program ran.
     /// The keys are the ends of those milliseconds, and zero for the start-up.
+    #[serde(skip)]
     pub digests: BTreeMap<Duration, u64>,
     /// Of programs in virtual time: the number of those calls.
     pub cost: CallCounts,
     /// The time at which `replay --until` has stopped the run. Such a run is not checked.
     pub stopped_at: Option<Duration>,
     /// If it has stopped at a line of a log: the time, the host and the line, after "Stopped".
+    #[serde(skip)]
     pub stopped_by: Option<String>,
     /// Of programs in virtual time: their crashes and hangs.
+    #[serde(skip)]
     pub incidents: Option<Incidents>,
     /// The stacks at those, once they are [added](crate::run::stacks::add).
+    #[serde(skip)]
     pub stacks: Option<Stacks>,
     /// Number of reads of the workload that were `ok`.
     pub ok_reads: u64,
@@ -82,6 +97,14 @@ pub struct RunResult {
     pub ok_writes: u64,
     /// Reasons why the run shows nothing, or cannot be trusted.
     pub failures: Vec<Failure>,
+    /// The processes that have ended by themselves without ending the run, in the order of time.
+    pub exits: Vec<Exit>,
+    /// The excuses that follow from what only the run knows, such as the errors of a disk.
+    pub excuses: Vec<Excuse>,
+    /// The time at which the slowest host had started, in nanoseconds since the workload began.
+    pub started_up: u64,
+    /// What the user's machine has run out of, with the remedy.
+    pub shortage: Option<String>,
     /// What happened otherwise than asked, without failing the run, such as a late fault.
     pub notes: Vec<String>,
     /// The longest time for which the end of the run has waited for the system.
@@ -89,12 +112,14 @@ pub struct RunResult {
     /// What that wait has shown about missing data.
     pub shortfall: Option<Shortfall>,
     /// The tests that the commands of the workload have reported.
+    #[serde(skip)]
     pub tests: Vec<TestCase>,
     /// What else the last command has shown.
     pub last_command: LastCommand,
     /// Whether the clients have sent anything to the servers. `None` if the backend cannot tell.
     pub has_contact: Option<bool>,
     /// The services whose leader was seen to change, once for each change.
+    #[serde(skip)]
     pub failovers_of_services: Vec<Name>,
     /// Whether only a run without faults can show that the client's requests fit the server.
     pub needs_control: bool,
@@ -109,13 +134,16 @@ pub struct RunResult {
     /// The state of the servers that were restarted. It becomes a note if the cluster is stuck.
     pub restarted: Option<String>,
     /// Other artifacts to keep, by file name in the run's directory.
+    #[serde(skip)]
     pub artifacts: BTreeMap<String, Vec<u8>>,
     /// With `--keep data`: a copy of the nodes' data, which is moved into the run's directory.
+    #[serde(skip)]
     pub data: Option<PathBuf>,
 }
 
 /// Why the last reads of a run lack acknowledged data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Shortfall {
     /// It may only be late.
     Pending,
@@ -141,7 +169,7 @@ pub struct Inputs {
 }
 
 /// The messages between programs, and between them and the services.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Traffic {
     /// Number of those that were sent since the workload began.
     pub sent: u64,
@@ -202,6 +230,9 @@ pub struct SeedReport {
     pub notes: Vec<String>,
     /// Verdict of every check.
     pub verdicts: Vec<(Check, Verdict)>,
+    /// The symptoms that do not count, by their excuses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excused: Vec<Excused>,
     /// What the programs have asserted.
     #[serde(skip)]
     pub assertions: Assertions,
@@ -234,6 +265,22 @@ impl SeedReport {
     pub fn verdict(&self, check: impl Into<Check>) -> Option<&Verdict> {
         let check = check.into();
         self.verdicts.iter().find(|(checked, _)| *checked == check).map(|(_, verdict)| verdict)
+    }
+
+    /// Whether it has a failure of this kind.
+    #[must_use]
+    pub fn has(&self, kind: Kind) -> bool {
+        self.failures.iter().any(|failure| failure.kind == kind)
+    }
+
+    /// Whether some part of the cluster does not serve at the end of the run.
+    pub(crate) fn is_stuck(&self) -> bool {
+        // One that has only missed its deadline has a kind.
+        let never_answers = matches!(
+            self.verdict(Promise::AnswersAgain),
+            Some(Verdict::Violated(evidence)) if evidence.kind.is_none()
+        );
+        never_answers || self.failures.iter().any(|failure| failure.kind.has(Trait::Stuck))
     }
 
     /// Number of reads and writes that were `ok`.

@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use super::backend::Backend;
 use super::repeat;
 use super::result::stacks::{Incidents, ProcessStacks, StackRequest, Stacks};
-use super::result::{Cause, Failure, RunResult, SeedReport};
-use super::runner::{is_stuck, run_checked};
+use super::result::{Cause, Failure, Kind, RunResult, SeedReport};
+use super::runner::run_checked;
 use crate::notice;
 use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
@@ -105,13 +105,13 @@ fn private_dir(parent: &Path) -> io::Result<TempDir> {
 
 /// Whether a run has ended with servers that run, but do not answer.
 fn hangs(report: &SeedReport, incidents: &Incidents) -> bool {
-    let is_silent = |failure: &Failure| match failure {
-        Failure::NotReady { .. } | Failure::StartInterrupted { .. } => incidents.has_waited,
-        Failure::Stalled { .. } | Failure::CommandHangs { .. } => true,
-        Failure::Misbehaved { cause, .. } => *cause == Cause::Hangs,
+    let is_silent = |failure: &Failure| match failure.kind {
+        Kind::NotReady | Kind::StartInterrupted => incidents.has_waited,
+        Kind::Stalled | Kind::CommandHangs => true,
+        Kind::Misbehaved => failure.cause == Cause::Hangs,
         _ => false,
     };
-    incidents.has_stuck_program || is_stuck(report) || report.failures.iter().any(is_silent)
+    incidents.has_stuck_program || report.is_stuck() || report.failures.iter().any(is_silent)
 }
 
 /// Whether a client's last request has timed out in a run without faults. Such a run has no check

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use checker::text::{printable, seconds};
 use checker::{Event, EventKind, Guarantee, History, NodeEvent, Verdict};
 
-use super::result::{Failure, RunResult, SeedReport};
+use super::result::{Failure, Kind, RunResult, SeedReport};
 use super::statistics::only_reads;
 use crate::cluster::record::Counts;
 use crate::fault_event::FaultEvent;
@@ -29,8 +30,12 @@ pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
     let workload = &scenario.workload;
 
     let mut failures = Vec::new();
-    if reads + writes < workload.min_ok() {
-        failures.push(Failure::TooFewOk { ok: reads + writes, min_ok: workload.min_ok() });
+    let ok = reads + writes;
+    let min_ok = workload.min_ok();
+    if ok < min_ok {
+        let verb = if ok == 1 { "operation was" } else { "operations were" };
+        let detail = format!("{ok} {verb} acknowledged, but min_ok requires at least {min_ok}");
+        failures.push(Failure::new(Kind::TooFewOk, detail));
     }
     if scenario.checks().all().contains(&PROGRESS) {
         return failures; // That check says more.
@@ -41,10 +46,10 @@ pub(super) fn too_few(scenario: &Scenario, counts: Counts) -> Vec<Failure> {
     let needs_reads =
         is_random && workload.kind.obeys(Setting::Readers, &scenario.client_capabilities());
     if reads == 0 && (needs_reads || writes == 0) {
-        failures.push(Failure::NoOkRead);
+        failures.push(Failure::new(Kind::NoOkRead, "no read succeeded"));
     }
     if writes == 0 && (is_random || reads == 0) {
-        failures.push(Failure::NoOkWrite);
+        failures.push(Failure::new(Kind::NoOkWrite, "no write was acknowledged"));
     }
     failures
 }
@@ -82,9 +87,9 @@ pub(super) fn check_contact(scenario: &Scenario, result: &RunResult, report: &mu
     if scenario.faults.is_empty() || result.assertions.count() > 0 {
         report.notes.extend(result.has_contact.map(|_| why.to_owned()));
     } else if scenario.command().is_some() {
-        report.failures.push(Failure::CommandMissedFaults { why: why.to_owned() });
+        report.failures.push(Failure::new(Kind::CommandMissedFaults, why));
     } else {
-        report.failures.push(Failure::OutOfReach { what: why.to_owned() });
+        report.failures.push(Failure::new(Kind::OutOfReach, why));
     }
 }
 
@@ -159,10 +164,14 @@ fn stalled(failed: &[&Event], at_least: Duration) -> Option<Failure> {
     let last = failed.last()?;
 
     let is_stall = failed.len() >= FAILED_MIN && last.time - first.time >= nanoseconds(at_least);
-    is_stall.then(|| Failure::Stalled {
-        from: first.time,
-        to: last.time,
-        failed: failed.len(),
-        error: last.error.clone().unwrap_or_default(),
+    is_stall.then(|| {
+        let detail = format!(
+            "all {} operations from {} to {} failed, before any fault; the last error is: {}",
+            failed.len(),
+            seconds(first.time),
+            seconds(last.time),
+            printable(last.error.as_deref().unwrap_or_default())
+        );
+        Failure::new(Kind::Stalled, detail)
     })
 }

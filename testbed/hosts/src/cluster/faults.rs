@@ -7,9 +7,8 @@ use std::time::Duration;
 use testbed::cluster::{
     Cluster as _, Endpoint, ResolvedFault, STOP_TIMEOUT, Unsupported, wait_for_stop,
 };
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::spec::scenario::{DiskFault, FaultKind, LinkConditions};
-use testbed::spec::system::Restart;
 use testbed::units::HumanDuration;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
@@ -140,19 +139,22 @@ impl ServerCluster {
     /// If it still runs, and the kill that follows is more than it claims to survive.
     async fn check_shutdown(&self, host: Endpoint) -> Result<(), Error> {
         let state = self.call(|hosts| hosts.states()).await.remove(&host).unwrap_or_default();
-        let is_excused = self.layout.restart(host) != Restart::No
-            || self.disks().is_some_and(|disks| disks.excuses_exit(host));
 
-        if let Some(how) = state.crashed.filter(|_| !is_excused) {
+        // An exit before the fault is recorded already.
+        if self.has_disk_errors(host) || self.state().exits.has(host) {
+            if state.crashed.is_some() {
+                self.note_exit(host, &state);
+            }
+        } else if let Some(how) = &state.crashed {
             let why = format!("{how}\nit was shutting down for the fault `stop`");
-            self.state().shutdown_crashes.push(Failure::NodeStopped { node: host, why });
-        } else if state.hides_an_end && !is_excused {
+            self.state().shutdown_crashes.push(Failure::stopped(host, why));
+        } else if state.hides_an_end {
             let what = format!(
                 "{host} may have crashed in its shutdown: a script has ended before its server, \
                  and this kernel does not keep the server's exit status; start the server with \
                  `exec`, or use virtual time or Linux 6.15"
             );
-            self.state().unclear_shutdown = Some(Failure::UnclearShutdown { what });
+            self.state().unclear_shutdown = Some(Failure::new(Kind::UnclearShutdown, what));
         }
 
         // At the end of another fault, a new process may have taken its place.

@@ -2,6 +2,7 @@
 
 mod actions;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use testbed::cluster::patience::Wait;
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
 use testbed::plan::Goal;
-use testbed::run::result::{ClaimSource, Failure, RunResult};
+use testbed::run::result::{ClaimSource, Failure, Kind, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::{Probe, Role, Serves, Template};
@@ -145,7 +146,6 @@ impl Phases for ServerCluster {
             // No backend follows what a client sends over a Unix socket.
             result.has_contact.take_if(|_| data::has_socket(self.layout().sandbox().dir()));
         }
-        result.notes.extend(self.notes_on_restarts());
         result.restarted = self.describe_restarted();
         self.complete_without_logs(result);
     }
@@ -170,6 +170,7 @@ impl ServerCluster {
 
         self.find_leaders_of_services().await;
         let mut run = Run::begin_with_clients(plan.clone(), self.clone()).await;
+        self.note_workload(run.record.now());
         run.aside = self.hosts.hardware().map(Hardware::aside);
         self.state().answers.begin();
         let packets_before = self.hosts.packets_of_clients();
@@ -195,24 +196,22 @@ impl ServerCluster {
 
         let mapping = self.alarm.http.assess(broken.is_none());
         if let Mapping::Wrong(what) = mapping {
-            let failures = vec![Failure::BadWorkload { what }];
+            let failures = vec![Failure::new(Kind::BadWorkload, what)];
             return RunResult { failures, ..run.finish(Default::default(), self.messages()) };
         }
 
-        // A broken process ends the run immediately. All else would follow from it.
+        // A broken process ends the run immediately, and may explain the other failures.
         let exited = match broken {
             Some(failure) => {
-                run.failures = self.crashes_beside(&failure).await;
-                run.failures.insert(0, failure);
+                let others = self.crashes_beside(&failure).await;
+                run.failures.splice(..0, [failure].into_iter().chain(others));
                 Default::default()
             }
             None => {
                 run.failures.append(&mut self.state().shutdown_crashes);
                 run.failures.extend(self.state().unclear_shutdown.take());
                 run.failures.extend(self.alarm.http.unclear_reply());
-                let states = self.call(|hosts| hosts.states()).await.into_iter();
-                let for_good = states.filter(|(_, state)| !state.restarts);
-                for_good.filter_map(|(host, state)| Some((host, state.ended?))).collect()
+                self.exited_for_good().await
             }
         };
         self.explain(&mut run.failures);
@@ -223,8 +222,33 @@ impl ServerCluster {
         }
     }
 
+    /// The hosts that are down at the end of a run. Those that would be started again are recorded
+    /// among the exits.
+    async fn exited_for_good(&self) -> BTreeMap<Endpoint, String> {
+        let mut exited = BTreeMap::new();
+        for (host, state) in self.call(|hosts| hosts.states()).await {
+            if !self.will_restart(host, &state) {
+                let is_new = !self.state().exits.has(host);
+                exited.extend(state.ended.filter(|_| is_new).map(|how| (host, how)));
+            } else if !self.state().faulty.contains(&host) {
+                self.note_exit(host, &state);
+            }
+        }
+
+        for host in self.unstable().await.into_keys() {
+            self.state().exits.note_stays_down(host);
+        }
+        exited
+    }
+
     /// Adds the assertions and the data to a result, and numbers its events.
     pub(crate) fn complete_without_logs(&self, result: &mut RunResult) {
+        let layout = self.layout();
+        let shortage =
+            || self.resources.shortage(layout.sandbox().dir(), layout.has_seen_sigkill());
+        result.shortage = result.shortage.take().or_else(shortage);
+
+        self.complete_exits(result);
         result.assertions = assertions::collect(self.layout());
         result.failures.extend(self.state().missed.failure(&*self.hosts, self.disks()));
         result.interference = result.interference.take().or_else(|| self.hosts.interference());
@@ -237,7 +261,7 @@ impl ServerCluster {
         let is_aborted = result
             .failures
             .iter()
-            .any(|failure| matches!(failure, Failure::Interrupted | Failure::NeedsRealTime { .. }));
+            .any(|failure| matches!(failure.kind, Kind::Interrupted | Kind::NeedsRealTime));
         if let Some(parent) = &self.layout().scenario().sut.keep_data_in
             && !is_aborted
         {
@@ -313,7 +337,7 @@ impl ServerCluster {
                 Err(_) if !wait.is_over() => wait.pause(RETRY_AFTER).await,
                 Err(why) => {
                     let what = format!("until recovery_timeout after the last fault, {why}");
-                    return Err(Failure::Unfinished { what });
+                    return Err(Failure::new(Kind::Unfinished, what));
                 }
             }
         }
@@ -364,9 +388,9 @@ impl ServerCluster {
             let what = format!("the probe `{name}`{} fails: {}", of_host(host), output.how);
             if output.is_late || output.lacks_program() {
                 self.alarm.raise(&what);
-                failure.get_or_insert(Failure::Broken { what });
+                failure.get_or_insert(Failure::new(Kind::Broken, what));
             } else if !output.is_ok() {
-                failure.get_or_insert(Failure::Operator { what });
+                failure.get_or_insert(Failure::new(Kind::Operator, what));
             }
         }
         (events, failure)
@@ -393,7 +417,7 @@ impl Ending for ServerCluster {
         let events = loop {
             match self.run_final_probe("settled", system.probe.settled.as_ref()).await {
                 (events, None) => break events,
-                (_, Some(Failure::Operator { .. })) if !wait.is_over() => {
+                (_, Some(Failure { kind: Kind::Operator, .. })) if !wait.is_over() => {
                     wait.pause(SETTLE_AGAIN_AFTER).await
                 }
                 (_, Some(failure)) => return Err(failure),

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use checker::text::{counted, listed, printable};
 use testbed::cluster::Endpoint;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::spec::scenario::DiskFault;
 
 use crate::host::Hosts;
@@ -72,16 +72,14 @@ impl Missed {
             let files = missed.chain(&read_back).chain(&of_clients);
             let data = sort_out(layout, host, files).data;
             if !data.is_empty() {
-                return Some(Failure::OutOfReach { what: describe(layout, host, &data) });
+                return Some(Failure::new(Kind::OutOfReach, describe(layout, host, &data)));
             }
 
             let is_blind = disks.is_none() && hosts.root_of(host).is_none();
-            (is_blind && !layout.has_data(host)).then(|| Failure::OutOfReach {
-                what: format!(
+            (is_blind && !layout.has_data(host)).then(|| Failure::new(Kind::OutOfReach, format!(
                     "{host} has nothing on its disk, and this backend cannot see whether it keeps \
                      data elsewhere; run it in virtual time"
-                ),
-            })
+                )))
         })
     }
 

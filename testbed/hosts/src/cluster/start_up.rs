@@ -6,7 +6,7 @@ use std::time::Duration;
 use checker::NodeEventKind;
 use testbed::cluster::Endpoint;
 use testbed::nemesis::start_up;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use tokio::time::{sleep, timeout};
 
 use super::ServerCluster;
@@ -82,11 +82,18 @@ impl ServerCluster {
         let scopes = self.layout.scenario().topology().scopes();
         let starts_by_itself = scopes.iter().all(|scope| scope.variant.bootstrap.is_none());
         match error {
-            Error::Exited { host, how } => Failure::NodeStopped { node: host, why: how },
-            Error::StartTimeout { .. } if starts_by_itself => Failure::Unfinished {
-                what: format!("the cluster is not ready since a crash in its start-up: {error}"),
-            },
-            _ => Failure::StartInterrupted { why: error.to_string() },
+            Error::Exited { host, how } => Failure::stopped(host, how),
+            Error::StartTimeout { .. } if starts_by_itself => Failure::new(
+                Kind::Unfinished,
+                format!("the cluster is not ready since a crash in its start-up: {error}"),
+            ),
+            _ => Failure::new(
+                Kind::StartInterrupted,
+                format!(
+                    "the cluster was not set up after a crash in its start-up; check that `bootstrap` \
+                 and the client can start over: {error}"
+                ),
+            ),
         }
     }
 }

@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::NodeEventKind;
-use checker::text::counted;
 use testbed::cluster::patience::{Wait, backoff};
 use testbed::cluster::record::RunRecorder;
 use testbed::cluster::{Cluster as _, Endpoint};
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::spec::system::Restart;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -31,7 +30,6 @@ const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 pub(super) struct Supervised {
     /// How it has last ended, with the end of its log.
     last_exit: String,
-    restarts: u32,
     delay: Duration,
     phase: Phase,
 }
@@ -56,7 +54,21 @@ impl ServerCluster {
     }
 
     fn has_supervisor(&self) -> bool {
-        self.layout.hosts().any(|host| self.layout.restart(host) != Restart::No)
+        let scenario = self.layout.scenario();
+        let scopes = scenario.topology().scopes();
+        let has_known_failures = !scenario.known_failures.is_empty()
+            || scopes.iter().any(|scope| !scope.variant.known_failures.is_empty());
+
+        self.layout.hosts().any(|host| {
+            self.layout.restart(host) != Restart::No
+                || (has_known_failures && host.service().is_some())
+        })
+    }
+
+    /// Whether a host has exited, and is to be started again.
+    pub(super) fn will_restart(&self, host: Endpoint, state: &State) -> bool {
+        let is_known = |how: &String| self.is_known_exit_of_service(host, how);
+        state.restarts || state.ended.as_ref().is_some_and(is_known)
     }
 
     async fn supervise(&self) -> ! {
@@ -65,7 +77,9 @@ impl ServerCluster {
             // A fault may begin or end while the states are read, so both moments count.
             let faulty_before = self.state().faulty.clone();
             for (host, state) in self.call(|hosts| hosts.states()).await {
-                if state.restarts && !faulty_before.contains(&host) && !self.is_excused(host) {
+                let is_own_exit = !faulty_before.contains(&host) && !self.is_excused(host);
+                if is_own_exit && self.will_restart(host, &state) {
+                    self.note_exit(host, &state);
                     self.restart_when_due(host, state).await;
                     calm_from = calm_from.max(Instant::now() + STABLE_AFTER);
                 }
@@ -79,8 +93,7 @@ impl ServerCluster {
     /// Whether a fault has ended a host, or has given it a reason to exit. The end of that fault
     /// then starts it.
     fn is_excused(&self, host: Endpoint) -> bool {
-        self.state().faulty.contains(&host)
-            || self.disks().is_some_and(|disks| disks.excuses_exit(host))
+        self.state().faulty.contains(&host) || self.has_disk_errors(host)
     }
 
     async fn restart_when_due(&self, host: Endpoint, state: State) {
@@ -90,12 +103,12 @@ impl ServerCluster {
 
         self.layout.note_restart(host);
         if let Some(known) = self.state().supervised.get_mut(&host) {
-            known.restarts += 1;
             known.phase = Phase::RunsSince(Instant::now());
         }
 
         let began = self.now();
         let done = self.call(move |hosts| hosts.kill(host).and_then(|()| hosts.start(host))).await;
+        self.state().exits.note_start(host, began);
         self.fault_log.note(format!("restart: {host}"), began, self.now(), done.as_ref().err());
         self.note_event(NodeEventKind::other("supervised", [("host", host.to_string().into())]));
     }
@@ -106,7 +119,6 @@ impl ServerCluster {
         let mut state = self.state();
         let known = state.supervised.entry(host).or_insert(Supervised {
             last_exit: String::new(),
-            restarts: 0,
             delay: DELAY_MIN,
             phase: Phase::WaitsUntil(now + DELAY_MIN),
         });
@@ -124,6 +136,8 @@ impl ServerCluster {
     /// Notes that the end of a fault has started a host, as an operator would.
     pub(super) fn reset_supervision(&self, host: Endpoint) {
         self.layout.note_new_start(host);
+        let now = self.now();
+        self.state().exits.note_start(host, now);
         if let Some(known) = self.state().supervised.get_mut(&host) {
             known.delay = DELAY_MIN;
             known.phase = Phase::RunsSince(Instant::now());
@@ -132,10 +146,12 @@ impl ServerCluster {
 
     /// Waits until no host keeps failing. A restart must not hide one that never comes back.
     pub(super) async fn wait_until_stable(&self, wait: &Wait<'_>) -> Result<(), Failure> {
-        while let Some((node, why)) = self.unstable().await.pop_first() {
+        let is_unknown =
+            |(host, how): &(Endpoint, String)| !self.is_known_exit_of_service(*host, how);
+        while let Some((node, why)) = self.unstable().await.into_iter().find(is_unknown) {
             if wait.is_over() {
                 let why = why + "\nit fails after each restart";
-                return Err(Failure::NodeStopped { node, why });
+                return Err(Failure::stopped(node, why));
             }
             wait.pause(POLL_INTERVAL).await;
         }
@@ -165,7 +181,7 @@ impl ServerCluster {
             while let Err(why) = self.prober().is_healthy(host).await {
                 if wait.is_over() {
                     let what = format!("until recovery_timeout after the last fault, {why}");
-                    return Err(Failure::Unfinished { what });
+                    return Err(Failure::new(Kind::Unfinished, what));
                 }
                 wait.pause(CHECK_AGAIN_AFTER).await;
             }
@@ -174,7 +190,7 @@ impl ServerCluster {
     }
 
     /// The hosts that have recently failed, each with how it has.
-    async fn unstable(&self) -> BTreeMap<Endpoint, String> {
+    pub(super) async fn unstable(&self) -> BTreeMap<Endpoint, String> {
         let mut unstable = BTreeMap::new();
         if !self.has_supervisor() {
             return unstable;
@@ -189,20 +205,10 @@ impl ServerCluster {
                 Phase::RunsSince(start) if start.elapsed() >= STABLE_AFTER => None,
                 _ => Some(known.last_exit.clone()),
             });
-            let present = state.ended.filter(|_| state.restarts);
+            let will_restart = self.will_restart(host, &state);
+            let present = state.ended.filter(|_| will_restart);
             unstable.extend(present.or(recent).map(|how| (host, how)));
         }
         unstable
-    }
-
-    /// A sentence about each host that was started again.
-    pub(super) fn notes_on_restarts(&self) -> Vec<String> {
-        let note = |(host, known): (&Endpoint, &Supervised)| {
-            let how = known.last_exit.lines().next().unwrap_or_default();
-            let how = how.split(';').next().unwrap_or(how);
-            let times = counted(known.restarts as usize, "time");
-            format!("{host} has exited by itself ({how}), and `restart` has started it {times}")
-        };
-        self.state().supervised.iter().filter(|(_, known)| known.restarts > 0).map(note).collect()
     }
 }

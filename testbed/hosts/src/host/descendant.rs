@@ -8,6 +8,7 @@ use std::fs;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::time::{Duration, Instant};
 
 use nix::libc;
 use nix::unistd::Pid;
@@ -16,6 +17,12 @@ use procfs_core::process::Stat;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use super::strays;
+
+/// The signals by which the processor ends a faulty program.
+const FAULTS: [i32; 4] = [libc::SIGBUS, libc::SIGFPE, libc::SIGILL, libc::SIGSEGV];
+
+/// Shortest time between two looks at the workers of a server. Each reads all of `/proc`.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A process whose end is of interest.
 pub(crate) struct Descendant {
@@ -76,6 +83,42 @@ impl Descendant {
             (libc::ioctl(pidfd.as_raw_fd(), libc::PIDFD_GET_INFO, &raw mut info), info)
         };
         (result == 0 && info.mask & wanted != 0).then_some(info.exit_code)
+    }
+}
+
+/// Watches the other processes of a server for crashes. Only the tracer sees who sends a signal, so
+/// `SIGABRT` does not count here: a supervisor ends a worker with it.
+#[derive(Default)]
+pub(crate) struct Workers {
+    watched: Vec<Descendant>,
+    last_look: Option<Instant>,
+    /// The crashes that the last look has found.
+    found: Vec<ExitStatus>,
+    /// The earlier ones, in words.
+    pub(crate) crashes: Vec<String>,
+}
+
+impl Workers {
+    /// Looks at the processes of a group. Returns the crashes that the look before has found.
+    pub(crate) fn look(&mut self, group: Pid) -> Vec<ExitStatus> {
+        if self.last_look.is_some_and(|time| time.elapsed() < LOOK_INTERVAL) {
+            return Vec::new();
+        }
+        self.last_look = Some(Instant::now());
+        let earlier = std::mem::take(&mut self.found);
+
+        let present = strays::members_and_descendants(group);
+        self.watched.retain(|worker| {
+            let end = worker.ended();
+            self.found
+                .extend(end.filter(|end| end.signal().is_some_and(|one| FAULTS.contains(&one))));
+            end.is_none() && stat(worker.id).is_some()
+        });
+
+        let is_new = |id: &Pid| *id != group && self.watched.iter().all(|old| old.id != *id);
+        let new = Vec::from_iter(present.into_iter().filter(is_new).filter(|id| strays::runs(*id)));
+        self.watched.extend(new.into_iter().filter_map(Descendant::watch));
+        earlier
     }
 }
 

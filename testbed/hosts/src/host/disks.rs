@@ -20,7 +20,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use testbed::cluster::{Cluster, Endpoint, ResolvedFault, Unsupported};
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::spec::scenario::{CrashState, DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
@@ -364,7 +364,7 @@ impl Disks {
                      unsynced bytes; test with smaller files",
                     printable(&file.to_string_lossy())
                 );
-                result.failures.push(Failure::OutOfReach { what });
+                result.failures.push(Failure::new(Kind::OutOfReach, what));
             }
         }
     }

@@ -18,7 +18,7 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::sleep;
 
 #[cfg(target_os = "linux")]
-use super::descendant::Descendant;
+use super::descendant::{Descendant, Workers};
 use super::excerpt::last_lines;
 use super::layout::Layout;
 use super::log_pipe::LogPipe;
@@ -179,6 +179,17 @@ pub(crate) trait Process: Send {
         Vec::new()
     }
 
+    /// Whether it has ended because of a crash, which a handler or a script may have turned into
+    /// any exit code.
+    fn has_crashed(&self) -> bool {
+        false
+    }
+
+    /// In real time: how those of its other processes have crashed that it has outlived.
+    fn crashes_of_workers(&mut self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Whether one of those ends is lost, and may have been a crash. Ask during the shutdown too.
     fn hides_an_end(&mut self) -> bool {
         false
@@ -221,7 +232,8 @@ pub(crate) trait Process: Send {
         if fatal_signal(ends[0]).is_some() {
             ends.extend(self.ends_in_shutdown());
         }
-        ends.into_iter().find(|status| is_crash(*status)).map(|status| self.summary(status))
+        let crash = ends.iter().find(|status| is_crash(**status));
+        crash.or(ends.first().filter(|_| self.has_crashed())).map(|status| self.summary(*status))
     }
 
     /// Describes an end of one of its processes, with the last lines of its log.
@@ -258,6 +270,8 @@ pub(crate) struct NativeProcess {
     /// The other processes that it had when it was asked to stop.
     #[cfg(target_os = "linux")]
     stopping: Vec<Descendant>,
+    #[cfg(target_os = "linux")]
+    workers: Workers,
 }
 
 /// The stdin and the stdout of a client.
@@ -331,6 +345,8 @@ impl NativeProcess {
             pipes: None,
             #[cfg(target_os = "linux")]
             stopping: Vec::new(),
+            #[cfg(target_os = "linux")]
+            workers: Workers::default(),
         })
     }
 
@@ -367,6 +383,18 @@ impl Process for NativeProcess {
     #[cfg(target_os = "linux")]
     fn ends_in_shutdown(&self) -> Vec<ExitStatus> {
         self.stopping.iter().filter_map(Descendant::ended).collect()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn crashes_of_workers(&mut self) -> Vec<String> {
+        // A server that is still there has outlived the ends that the last look has found.
+        if self.ended().is_none() {
+            for status in self.workers.look(self.process.group()) {
+                let how = self.summary(status);
+                self.workers.crashes.push(how);
+            }
+        }
+        self.workers.crashes.clone()
     }
 
     #[cfg(target_os = "linux")]

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -153,6 +154,11 @@ impl Points {
 
     pub(crate) fn has_slow_threads(&self, host: Endpoint) -> bool {
         self.state.lock().slow_threads.get(&host).is_some_and(|slow| slow.holds.is_some())
+    }
+
+    /// Implements [`Cluster::writes`](testbed::cluster::Cluster::writes).
+    pub(crate) fn writes(&self, period: &Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        self.state.lock().calls.writes(period)
     }
 
     /// Takes the record of all calls.

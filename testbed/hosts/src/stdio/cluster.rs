@@ -2,6 +2,7 @@
 //! faults are those of servers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use testbed::cluster::{
     Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,
 };
 use testbed::name::Name;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
 use testbed::spec::scenario::{DiskFault, Pick, Scenario, Target};
@@ -73,11 +74,11 @@ impl Phases for StdioCluster {
         let mut broken = pin!(self.hosts.broken());
         let started = tokio::select! {
             biased;
-            failure = &mut broken => Err(match failure {
-                Failure::Misbehaved { what, cause, .. } if !self.servers.has_crashed_in_start_up() => {
-                    Failure::NotReady { why: what, cause }
+            failure = &mut broken => Err(match failure.kind {
+                Kind::Misbehaved if !self.servers.has_crashed_in_start_up() => {
+                    Failure { kind: Kind::NotReady, label: None, ..failure }
                 }
-                other => other,
+                _ => failure,
             }),
             started = self.servers.with_crashes(self.start()) => started.map_err(Failure::from),
         };
@@ -88,6 +89,7 @@ impl Phases for StdioCluster {
         let origin = self.now();
         self.hosts.router.lock().transcript.origin = Some(origin);
         let mut run = Run::begin(self.hosts.layout().plan().clone(), self.clone());
+        self.servers.note_workload(run.record.now());
         let phases = async {
             run.workload(Arc::new(course::Operator(self.hosts.clone()))).await;
             run.final_checks(&**self).await;
@@ -103,10 +105,8 @@ impl Phases for StdioCluster {
         let mut result = run.finish(BTreeMap::new(), Vec::new());
         explain_missing_leader(&mut result);
 
-        // All else would follow from a node that does not work.
-        if let Some(failure) = failure {
-            result.failures = vec![failure];
-        }
+        // A node that does not work may explain the other failures.
+        result.failures.splice(..0, failure);
         result
     }
 
@@ -201,6 +201,10 @@ impl Cluster for StdioCluster {
         self.servers.reach(point).await
     }
 
+    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        self.servers.writes(period)
+    }
+
     async fn exited(&self) -> BTreeMap<Endpoint, String> {
         self.servers.exited().await
     }
@@ -212,11 +216,9 @@ fn explain_missing_leader(result: &mut RunResult) {
         return;
     }
 
-    for failure in &mut result.failures {
-        if let Failure::NoTarget { why, .. } = failure {
-            *why = "no node has reported that it leads; a leader sends the body \
-                    {\"type\":\"leader\"} to \"splitbrain\""
-                .to_owned();
-        }
+    for failure in result.failures.iter_mut().filter(|failure| failure.kind == Kind::NoTarget) {
+        failure.detail = "no node has reported that it leads; a leader sends the body \
+                          {\"type\":\"leader\"} to \"splitbrain\""
+            .to_owned();
     }
 }

@@ -6,7 +6,6 @@ use std::io;
 use std::process::ExitStatus;
 
 use checker::text::shortened;
-use testbed::cluster::Endpoint;
 use testbed::run::result::{Cause, Failure};
 use testbed::units::ByteSize;
 use testbed::workload::protocol::ReplyError;
@@ -123,11 +122,11 @@ impl Fatal {
     }
 
     /// The cause of the run's failure, if this has happened to a node.
-    pub(super) fn cause(&self, node: u64) -> Cause {
+    pub(super) fn cause(&self) -> Cause {
         match self {
             Self::Exited(_)
             | Self::ExitedAfterRefusedWrite { .. }
-            | Self::ExitedAfterDenial { .. } => Cause::Exited(Endpoint::Node(node)),
+            | Self::ExitedAfterDenial { .. } => Cause::Exited,
             Self::SetupUnread { .. } | Self::SetupUnanswered { .. } | Self::InputUnread { .. } => {
                 Cause::Hangs
             }

@@ -15,8 +15,9 @@ use std::time::Duration;
 use checker::text::{printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::json;
+use testbed::cluster::Endpoint;
 use testbed::run::redaction::masked;
-use testbed::run::result::{Failure, Symptom};
+use testbed::run::result::{Failure, Kind, Symptom};
 use testbed::spec::scenario::Scenario;
 use testbed::spec::system::text;
 use testbed::units::nanoseconds;
@@ -101,8 +102,11 @@ impl Router {
         let what = format!("{when}, n{id} {fatal}{log}");
 
         let failure = match fatal.misbehavior() {
-            Some(kind) => Failure::Misbehaved { kind, what, cause: fatal.cause(id) },
-            None => Failure::NeedsRealTime { what },
+            Some(deed) => {
+                let failure = Failure::new(Kind::Misbehaved, what).labelled(deed);
+                Failure { cause: fatal.cause(), ..failure.on(Endpoint::Node(id)) }
+            }
+            None => Failure::new(Kind::NeedsRealTime, what),
         };
         if failure.crash().is_some()
             && self.transcript.origin.is_some()

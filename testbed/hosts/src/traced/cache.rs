@@ -151,25 +151,6 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// A value from an entry without files. If that is missing, `compute` gives the value, and the
-/// paths on which it depends, unless it must not be kept.
-pub(super) fn remembered<T: Serialize + DeserializeOwned>(
-    key: &str,
-    compute: impl FnOnce() -> (T, Option<BTreeMap<PathBuf, Access>>),
-) -> T {
-    let empty = tempfile::tempdir();
-    let entry = empty.iter().find_map(|empty| Entry::open(key, empty.path()));
-    if let Some(Ok(Some(known))) = entry.as_ref().map(Entry::restore) {
-        return known;
-    }
-
-    let (value, seen) = compute();
-    if let Some((entry, seen)) = entry.zip(seen) {
-        let _ = entry.store(&seen, &value);
-    }
-    value
-}
-
 /// Whether a path is a directory whose name is a hash.
 fn is_entry(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().as_encoded_bytes();

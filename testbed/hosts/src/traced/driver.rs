@@ -16,7 +16,7 @@ use testbed::cluster::wire::Wire;
 use testbed::interrupt;
 use testbed::problem::listed;
 use testbed::run::result::stacks::Incidents;
-use testbed::run::result::{Claim, ClaimSource, Failure};
+use testbed::run::result::{Claim, ClaimSource, Exit, Failure, Kind};
 use testbed::spec::pattern::Pattern;
 use testbed::units::nanoseconds;
 use tracer::{Command, Error, LoopKind, Streams, TraceeError, TraceeId, Tracer};
@@ -95,6 +95,8 @@ pub(super) struct Driver {
     authors: BTreeMap<u64, Author>,
     /// The ends of servers since the workload began. No log tells that these no longer lead.
     pub(super) exits: Vec<Claim>,
+    /// The bad ends of the processes of servers that have gone on.
+    pub(super) worker_exits: Vec<Exit>,
     progress: Arc<Progress>,
 }
 
@@ -119,6 +121,7 @@ impl Driver {
             printed: Lines::default(),
             authors: BTreeMap::new(),
             exits: Vec::new(),
+            worker_exits: Vec::new(),
             progress,
         }
     }
@@ -169,14 +172,21 @@ impl Driver {
         {
             job.collect(&mut self.tracer, program, self.now, &mut self.printed);
         }
-        for &program in self.tracer.active() {
+        for program in self.tracer.active().to_vec() {
             if self.tracer.status(program).is_some() {
                 self.exits.extend(self.exit_of(program));
+            }
+            if let Some(job) = self.jobs.get_mut(&program) {
+                self.worker_exits.extend(job.take_worker_exits(
+                    &mut self.tracer,
+                    program,
+                    self.now,
+                ));
             }
         }
 
         match next {
-            _ if interrupt::is_requested() => self.fail(Failure::Interrupted),
+            _ if interrupt::is_requested() => self.fail(Failure::interrupted()),
             Ok(next) => self.next = next,
             Err(stopped) => self.report(stopped),
         }
@@ -436,9 +446,9 @@ impl Driver {
         what += &self.remarks(program);
 
         if matches!(error, Error::Loop { kind: LoopKind::Spins, .. }) && job.is_command() {
-            return Failure::CommandHangs { what };
+            return Failure::new(Kind::CommandHangs, what);
         }
-        Failure::NeedsRealTime { what }
+        Failure::new(Kind::NeedsRealTime, what)
     }
 
     /// Further lines for a message about a program that does not work.

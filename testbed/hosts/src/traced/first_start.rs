@@ -11,35 +11,26 @@
 //! are used only if trial runs pass both without and with them. All of this depends only on the
 //! inputs, and never on what the cache has.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use testbed::judge::Judge;
 use testbed::plan::{Goal, Plan};
-use testbed::run::backend::Backend;
 use testbed::run::repeat::hash;
-use testbed::run::repeat::suspects::is_of_kernel;
 use testbed::run::result::Failure;
-use testbed::run::runner::run_checked;
-use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Scenario, Start};
+use testbed::trial::{self, SecondStart};
 use tracer::{Access, Config};
 
-use super::cache::{self, Entry};
+use super::cache::Entry;
 use super::machines::Machines;
 use super::setup::{SetupResult, start_afresh};
 use super::view::View;
-use super::{Virtual, images};
+use super::{ASIDE, images};
 use crate::cluster::ServerCluster;
 use crate::cluster::probe::Setup;
 use crate::host::layout::Layout;
-use crate::host::named::Named;
 use crate::host::progress::Progress;
 
 /// Whether a run begins with the disks of an earlier start.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(super) enum Reuse {
     Yes,
     /// The run is about the first start, or that is cheap, or fails.
@@ -51,8 +42,6 @@ pub(super) enum Reuse {
 impl Reuse {
     /// Decides for a plan. That takes a trial run, unless its result is known.
     pub(super) fn of(plan: &Plan) -> Self {
-        static KNOWN: Mutex<BTreeMap<String, Reuse>> = Mutex::new(BTreeMap::new());
-
         let scenario = &plan.scenario;
         let tests_first_start = plan.goal == Goal::FirstStart
             || scenario.faults.iter().any(|fault| fault.start == Start::StartUp)
@@ -64,19 +53,11 @@ impl Reuse {
             return Self::Yes;
         }
 
-        let Some(trial) = scenario.without_faults() else { return Self::NotWanted };
-        let flags = serde_json::to_string(&Subject::of(&trial)).unwrap_or_default();
-        let key = hash((
-            inputs(&trial),
-            trial.to_toml(),
-            flags,
-            Named::by(&trial).variables,
-            std::env::current_dir().ok(),
-        ));
-
-        // Other runs wait for the lock, and so for the one trial.
-        let mut known = KNOWN.lock();
-        known.entry(key).or_insert_with_key(|key| cache::remembered(key, || try_out(trial))).clone()
+        match trial::second_start(&ASIDE, scenario) {
+            SecondStart::Works => Self::Yes,
+            SecondStart::Untried => Self::NotWanted,
+            SecondStart::Fails(symptom) => Self::Impossible(symptom),
+        }
     }
 
     /// A sentence for a run that has passed without the disks.
@@ -100,7 +81,7 @@ fn uses_seed(scenario: &Scenario) -> bool {
 }
 
 /// All that a first start depends on, besides its variables and the files that its programs use.
-pub(super) fn inputs(scenario: &Scenario) -> String {
+fn inputs(scenario: &Scenario) -> String {
     let topology = scenario.topology();
     let systems = Vec::from_iter(topology.scopes().iter().map(|scope| &scope.system.text));
     let schemas =
@@ -108,37 +89,6 @@ pub(super) fn inputs(scenario: &Scenario) -> String {
 
     let cluster = format!("{:?} {}", scenario.cluster, scenario.variant);
     hash((systems, Vec::from_iter(schemas), cluster, scenario.date, images(scenario).ok()))
-}
-
-/// Makes the trial runs. Also returns the paths on which their result depends, if it will repeat.
-fn try_out(trial: Scenario) -> (Reuse, Option<BTreeMap<PathBuf, Access>>) {
-    let backend = Virtual::default();
-    let run = |goal| {
-        let plan = Plan { goal, ..Plan::new(trial.clone(), 0) };
-        let (report, result) = run_checked(&backend, &plan, || backend.run(&plan));
-
-        let judge = Judge::of(&plan.scenario);
-        match judge.causes(&report).first().filter(|_| !judge.run(&report).outcome.is_success()) {
-            Some(symptom) => Err(symptom.name()),
-            None => Ok(result.inputs.map(|inputs| inputs.files).unwrap_or_default()),
-        }
-    };
-
-    // The inputs of a failure are not all known, so the next command tries again.
-    let Ok(mut files) = run(Goal::FirstStart) else { return (Reuse::NotWanted, None) };
-    match run(Goal::SecondStart) {
-        Ok(further) => files.extend(further),
-        Err(symptom) => return (Reuse::Impossible(symptom), None),
-    }
-
-    // A new test or migration appears beside those that were read.
-    let here = std::env::current_dir().unwrap_or_default();
-    let own = files.iter().filter(|file| file.starts_with(&here) && file.is_file());
-    let dirs = BTreeSet::from_iter(own.filter_map(|file| file.parent()).map(Path::to_owned));
-
-    let named =
-        files.iter().filter(|file| !is_of_kernel(file)).map(|file| (file.clone(), Access::Named));
-    (Reuse::Yes, Some(named.chain(dirs.into_iter().map(|dir| (dir, Access::Listed))).collect()))
 }
 
 /// Fills the sandbox with the disks of a first start. `None` if a run has to do that itself.

@@ -5,16 +5,24 @@ use std::io::{self, Write as _};
 use std::task::Waker;
 use std::time::Duration;
 
+use checker::text::printable;
 use testbed::cluster::Endpoint;
 use testbed::cluster::messages::LogLine;
+use testbed::run::result::crash::PLACE_LABEL;
+use testbed::run::result::{Exit, Status};
 use testbed::units::nanoseconds;
-use tracer::{TraceeId, Tracer};
+use tracer::{BadEnd, TraceeId, Tracer};
 
+use crate::host::excerpt::last_lines;
 use crate::host::launch::{Launch, Log, Purpose, Script};
 use crate::host::printed::Lines;
+use crate::host::process::ending;
 
 /// Bytes of a line that the page of a run gets. The log file has all of them.
 const LINE_BYTES_MAX: usize = 4096;
+
+/// The log is quoted for this many bad ends of the workers of one program.
+const QUOTED_EXITS_MAX: usize = 200;
 
 /// A program that the tracer runs.
 pub(super) struct Job {
@@ -26,6 +34,10 @@ pub(super) struct Job {
     pub(super) logged: Log,
     /// The line of its log that has no end yet.
     line: Vec<u8>,
+    /// Whether it has ended because one of its processes has crashed.
+    pub(super) has_crashed: bool,
+    /// Number of the bad ends of its workers.
+    worker_exits: usize,
     /// The task that waits for its reply or its end.
     pub(super) waiter: Option<Waker>,
 }
@@ -33,7 +45,17 @@ pub(super) struct Job {
 impl Job {
     pub(super) fn new(host: Endpoint, Launch { script, purpose, log }: Launch) -> io::Result<Self> {
         let logged = Log::rest_of(&log)?;
-        Ok(Self { host, script, purpose, log, logged, line: Vec::new(), waiter: None })
+        Ok(Self {
+            host,
+            script,
+            purpose,
+            log,
+            logged,
+            line: Vec::new(),
+            has_crashed: false,
+            worker_exits: 0,
+            waiter: None,
+        })
     }
 
     pub(super) fn is_server(&self) -> bool {
@@ -107,6 +129,38 @@ impl Job {
         {
             waiter.wake();
         }
+    }
+
+    /// Takes the bad ends of the processes of a server in a step. If the server has failed with
+    /// them, its own exit stands for them.
+    pub(super) fn take_worker_exits(
+        &mut self,
+        tracer: &mut Tracer,
+        program: TraceeId,
+        now: Duration,
+    ) -> Vec<Exit> {
+        let mut ends = tracer.take_bad_ends(program);
+        match tracer.status(program) {
+            _ if !self.is_server() => ends.clear(),
+            Some(status) if status.success() => ends.retain(|end| end.is_crash),
+            Some(_) => self.has_crashed |= ends.drain(..).any(|end| end.is_crash),
+            None => {}
+        }
+        ends.into_iter().map(|end| self.worker_exit(end, now)).collect()
+    }
+
+    fn worker_exit(&mut self, end: BadEnd, now: Duration) -> Exit {
+        self.worker_exits += 1;
+        let mut how = ending(end.status);
+        if self.worker_exits <= QUOTED_EXITS_MAX {
+            how += &last_lines(&self.logged.tail());
+        }
+        if let Some(place) = &end.place {
+            how += &format!("\n{PLACE_LABEL}{}", printable(place));
+        }
+
+        let status = if end.is_crash { Status::Crash } else { Status::Error };
+        Exit::of_worker(self.host, nanoseconds(end.started)..=nanoseconds(now), status, &how)
     }
 
     /// Continues the present line, and records each line that ends in this text.

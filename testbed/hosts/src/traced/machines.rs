@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddrV4;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,10 +14,10 @@ use testbed::cluster::{
     Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
 };
 use testbed::interrupt;
-use testbed::run::RunAside;
+use testbed::run::Aside;
 use testbed::run::assertions::VARIABLE;
-use testbed::run::backend::Backend as _;
-use testbed::run::result::Failure;
+use testbed::run::result::Exit;
+use testbed::run::result::{Failure, Kind};
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
@@ -25,7 +26,7 @@ use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
-use super::Virtual;
+use super::ASIDE;
 use super::clock::ClockHistory;
 use super::driver::Driver;
 use super::job::Job;
@@ -170,7 +171,7 @@ impl Machines {
 
         let tracer = Tracer::start(config).map_err(|error| match error {
             tracer::Error::Root(error) => Error::Isolation(error).into(),
-            _ => Failure::NeedsRealTime { what: format!("the nodes {error}") },
+            _ => Failure::new(Kind::NeedsRealTime, format!("the nodes {error}")),
         })?;
         Ok(Arc::new(Self {
             hosts,
@@ -483,8 +484,17 @@ impl Hardware for Machines {
         }
     }
 
-    fn aside(&self) -> RunAside {
-        |plan| Virtual::default().run(plan)
+    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+        self.now(); // The programs catch up with the runner.
+        self.points.writes(&period)
+    }
+
+    fn take_worker_exits(&self) -> Vec<Exit> {
+        std::mem::take(&mut self.driver.get().worker_exits)
+    }
+
+    fn aside(&self) -> Aside {
+        &ASIDE
     }
 
     fn reach(&self, point: ResolvedPoint) -> oneshot::Receiver<Reached> {

@@ -1,6 +1,6 @@
 //! One run in virtual time, from its directory to its result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checker::text::printable;
-use parking_lot::Mutex;
 use testbed::cluster::Endpoint;
 use testbed::plan::Plan;
 use testbed::run::cost::CallCounts;
+use testbed::run::facts::cache::Observer;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::crash::PLACE_LABEL;
 use testbed::run::result::stacks::StackRequest;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult, Sequel, Status};
 use testbed::run::until::Until;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
@@ -26,7 +26,7 @@ use super::fork::Forking;
 use super::machines::Machines;
 use super::stacks::Dumps;
 use super::view::View;
-use super::{Virtual, images, platform, setup};
+use super::{ASIDE, Virtual, images, platform, setup};
 use crate::cluster::ServerCluster;
 use crate::cluster::phases::Phases;
 use crate::cluster::probe::Setup;
@@ -37,6 +37,7 @@ use crate::host::layout::Layout;
 use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::host::sandbox::Sandbox;
+use crate::host::shortage;
 
 pub(super) fn probe() -> Result<(), NoVirtualTime> {
     tracer::probe_network().map_err(NoVirtualTime::Servers)
@@ -56,7 +57,7 @@ pub(super) fn run<C: Phases>(
     for node in workers_among(layout.doubtful_jobs(), plan, progress)? {
         let why = "exit code 0, although it keeps running without faults; let it go on after \
                    errors, or give it `restart: always`";
-        result.failures.insert(0, Failure::NodeStopped { node, why: why.to_owned() });
+        result.failures.insert(0, Failure::stopped(node, why.to_owned()));
     }
     result.notes.extend(reuse.note().filter(|_| result.failures.is_empty()));
 
@@ -83,30 +84,24 @@ fn in_virtual_time<T>(work: impl Future<Output = T>) -> T {
 
 /// Those of some hosts that keep running if the system has no faults.
 fn workers_among(
-    mut hosts: BTreeSet<Endpoint>,
+    hosts: BTreeSet<Endpoint>,
     plan: &Plan,
     progress: &Arc<Progress>,
 ) -> Result<BTreeSet<Endpoint>, Failure> {
-    static KNOWN: Mutex<BTreeMap<String, BTreeSet<Endpoint>>> = Mutex::new(BTreeMap::new());
-
     let Some(calm) = plan.scenario.without_faults().filter(|_| !hosts.is_empty()) else {
         return Ok(hosts);
     };
-    let key = format!("{} {hosts:?}", first_start::inputs(&calm));
-    if let Some(workers) = KNOWN.lock().get(&key) {
-        return Ok(workers.clone());
-    }
 
-    let (layout, view) = lay_out(Plan::new(calm, 0))?;
-    in_virtual_time(async {
-        let machines = Machines::create(&layout, &view, 0, Config::default(), progress)?;
-        let cluster = ServerCluster::new(machines.clone(), machines.clone());
-        Ok::<_, Failure>(machines.driver.drive(cluster.start_and_await(&hosts)).await??)
-    })?;
-
-    hosts.retain(|host| !layout.is_done(*host));
-    KNOWN.lock().insert(key, hosts.clone());
-    Ok(hosts)
+    Observer::cached(&ASIDE, &format!("workers among {hosts:?}"), &calm, |observer| {
+        observer.forget(); // This is no run of the observer, so its inputs are not known.
+        let (layout, view) = lay_out(Plan::new(calm.clone(), 0))?;
+        in_virtual_time(async {
+            let machines = Machines::create(&layout, &view, 0, Config::default(), progress)?;
+            let cluster = ServerCluster::new(machines.clone(), machines.clone());
+            Ok::<_, Failure>(machines.driver.drive(cluster.start_and_await(&hosts)).await??)
+        })?;
+        Ok(hosts.iter().copied().filter(|host| !layout.is_done(*host)).collect())
+    })
 }
 
 async fn run_cluster<C: Phases>(
@@ -181,6 +176,7 @@ async fn run_cluster<C: Phases>(
 
     cluster.complete(&mut result);
     machines.disks.complete(&mut result);
+    add_crash_places(&machines, &mut result);
     Ok((result, dumps))
 }
 
@@ -243,20 +239,31 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.interference = driver.tracer.refusal().map(|refusal| refusal.to_string());
     result.denied = driver.tracer.all_denied();
     result.liberties = driver.tracer.liberties().iter().map(ToString::to_string).collect();
-    if let Some(Failure::NotReady { why, .. }) = result.failures.first_mut() {
-        why.extend(result.liberties.iter().map(|liberty| format!("\n{liberty}")));
-    }
-
-    for (host, place) in driver.tracer.crash_places() {
-        for message in result.failures.iter_mut().filter_map(|failure| failure.exit_message(host)) {
-            *message += &format!("\n{PLACE_LABEL}{}", printable(place));
-        }
+    result.shortage = driver.tracer.has_met_full_host().then(shortage::full_disk);
+    if let Some(Failure { kind: Kind::NotReady, detail, .. }) = result.failures.first_mut() {
+        detail.extend(result.liberties.iter().map(|liberty| format!("\n{liberty}")));
     }
 
     if let (Some(path), Err(error)) = (&backend.call_log, driver.tracer.flush_log()) {
-        result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });
+        result.failures.push(Failure::new(Kind::Broken, unusable(path)(error).to_string()));
     }
     if let (Some(path), Err(error)) = (&backend.pcap, driver.tracer.finish_capture()) {
-        result.failures.push(Failure::Broken { what: unusable(path)(error).to_string() });
+        result.failures.push(Failure::new(Kind::Broken, unusable(path)(error).to_string()));
+    }
+}
+
+/// Names the instruction at which a host has crashed, in the messages about that.
+fn add_crash_places(machines: &Machines, result: &mut RunResult) {
+    for (host, place) in machines.driver.get().tracer.crash_places() {
+        // A worker has brought its own.
+        let of_exits = result.exits.iter_mut().filter(|exit| {
+            exit.status == Status::Crash
+                && exit.sequel != Sequel::ServerWentOn
+                && exit.host.to_string() == host
+        });
+        let of_failures = result.failures.iter_mut().filter_map(|one| one.exit_message(host));
+        for message in of_failures.chain(of_exits.map(|exit| &mut exit.detail)) {
+            *message += &format!("\n{PLACE_LABEL}{}", printable(place));
+        }
     }
 }

@@ -115,6 +115,10 @@ impl Process for TracedProcess {
         self.driver.get().tracer.ends_in_shutdown(self.id).to_vec()
     }
 
+    fn has_crashed(&self) -> bool {
+        self.driver.get().job(self.id).has_crashed
+    }
+
     fn is_alive(&mut self) -> bool {
         self.driver.get().tracer.is_alive(self.id)
     }

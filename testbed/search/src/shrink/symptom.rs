@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use checker::{Guarantee, Verdict};
 use testbed::judge::{Judge, Outcome};
 use testbed::name::Name;
-use testbed::run::result::{Failure, SeedReport, Symptom};
+use testbed::run::result::{Failure, Kind, SeedReport, Symptom};
 use testbed::spec::scenario::{Expectation, Expectations, Scenario};
 use testbed::workload::Check;
 
@@ -19,7 +19,7 @@ pub fn main_symptom(scenario: &Scenario, report: &SeedReport) -> Option<Symptom>
             judge.failure(failure) == Outcome::Fail && !failure.is_vacuous()
         }
         Symptom::Unknown(_) => true,
-        Symptom::Violated(..) | Symptom::Asserted(_) => false,
+        Symptom::Violated(..) | Symptom::Asserted(..) => false,
     };
 
     let violation = main_violation(scenario, report).map(|check| Symptom::violation(check, report));
@@ -61,10 +61,10 @@ pub(super) fn expectations(symptom: &Symptom, variant: Name) -> Expectations {
         Symptom::Violated(guarantee, _) => (*guarantee, Expectation::Violated),
         Symptom::Unknown(guarantee) => (*guarantee, Expectation::Holds),
         // A run without recovery fails only if its scenario expects recovery.
-        Symptom::Failed(Failure::NotRecovered { shard: Some(_), .. }) => {
+        Symptom::Failed(Failure { kind: Kind::NotRecovered, label: Some(_), .. }) => {
             (Guarantee::Recovery.into(), Expectation::Holds)
         }
-        Symptom::Asserted(_) | Symptom::Failed(_) => return Expectations::new(),
+        Symptom::Asserted(..) | Symptom::Failed(_) => return Expectations::new(),
     };
 
     let mut expectations = Expectations::new();

@@ -26,7 +26,8 @@ use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome};
 use testbed::plan::{Goal, Plan};
-use testbed::run::result::{Failure, RunResult, SeedReport};
+use testbed::run::facts::cache::Observer;
+use testbed::run::result::{Failure, Kind, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::spec::scenario::{Call, Scenario, Target};
 
@@ -35,7 +36,6 @@ use self::runs::Listing;
 use self::steps::{Signature, Step};
 use super::{Config, Control, CrashPoint, Trial, check_works};
 use crate::draw::points::PointGenerator;
-use crate::observer::Observer;
 use crate::planner::Planner;
 use crate::survey::Survey;
 use crate::victims;
@@ -137,7 +137,7 @@ impl<'a> CrashPoints<'a> {
         let refuse = |why: &str| {
             Err(Error::NoCrashPoints { scenario: scenario.id.clone(), why: why.to_owned() })
         };
-        if let Some(failure @ Failure::NotReady { .. }) = report.failures.first() {
+        if let Some(failure @ Failure { kind: Kind::NotReady, .. }) = report.failures.first() {
             return refuse(&failure.reason());
         }
         if !result.calls.is_complete() {

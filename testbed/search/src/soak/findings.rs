@@ -18,7 +18,7 @@ use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
 use testbed::run::redaction::Redaction;
-use testbed::run::result::{Failure, RunResult, SeedReport, Symptom};
+use testbed::run::result::{Kind, RunResult, SeedReport, Symptom};
 use testbed::run::runner::run_plan;
 use testbed::spec::scenario::{Origin, Scenario};
 use testbed::wording;
@@ -72,7 +72,7 @@ fn distinct_causes(judge: Judge<'_>, report: &SeedReport) -> Vec<Symptom> {
     let mut has_other = false;
     let mut causes = judge.causes(report);
     causes.retain(|symptom| match symptom {
-        Symptom::Asserted(_) => true,
+        Symptom::Asserted(..) => true,
         Symptom::Failed(failure) if failure.is_of_command() || failure.crash().is_some() => true,
         _ => !std::mem::replace(&mut has_other, true),
     });
@@ -119,7 +119,7 @@ impl Triage<'_> {
 
         if runs.count == 1 {
             runs.lines = self.save_example("inconclusive", symptom, report)?;
-            if matches!(symptom, Symptom::Failed(Failure::NeedsRealTime { .. })) {
+            if symptom.is_of_kind(Kind::NeedsRealTime) {
                 runs.lines.push("to test without virtual time, pass --backend real".to_owned());
             }
         }
@@ -328,7 +328,7 @@ impl Triage<'_> {
 
             let (again, _) =
                 run_plan(self.backend, &Plan::new(scenario.clone(), seed.wrapping_add(retry)));
-            if !again.failures.contains(&Failure::Interrupted) {
+            if !again.has(Kind::Interrupted) {
                 rate.runs += 1;
                 rate.failed += u32::from(symptom.why(&again).is_some());
             }

@@ -78,8 +78,8 @@ impl Tally {
         if let Some(sentence) = &self.judged {
             row("judged", sentence.clone());
         }
-        for (test, runs) in &self.not_judged {
-            row("not judged", format!("in {}: {test}", counted(*runs as usize, "run")));
+        for (excuse, runs) in &self.excused {
+            row("excused", format!("in {}: {excuse}", counted(*runs as usize, "run")));
         }
         if !self.timeouts.is_empty() {
             let timeouts =

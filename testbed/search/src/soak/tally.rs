@@ -14,7 +14,7 @@ use testbed::run::commands;
 use testbed::run::cost::CallCounts;
 use testbed::run::effect::fired;
 use testbed::run::redaction::Redaction;
-use testbed::run::result::{RunResult, SeedReport, Symptom};
+use testbed::run::result::{Excuse, RunResult, SeedReport, Symptom};
 use testbed::spec::scenario::{Call, Scenario, ScheduledFault};
 use testbed::spec::system::DiskModel;
 use testbed::workload::templates::{Templates, short_name};
@@ -61,8 +61,10 @@ pub struct Tally {
     pub(super) assumes_timeout: bool,
     /// When the command of the workload had to pass, as a sentence.
     pub(super) judged: Option<String>,
-    /// The tests that have failed without counting, each with its number of runs.
-    pub(super) not_judged: BTreeMap<String, u64>,
+    /// The excuses of the runs that have not failed, each with its number of runs. Some stored
+    /// soaks have only the names of tests here, under the other key.
+    #[serde(alias = "not_judged")]
+    pub(super) excused: BTreeMap<String, u64>,
     /// The time that a failover takes.
     pub failover: Option<Duration>,
     /// The factor by which the runs are stretched for that.
@@ -234,11 +236,6 @@ impl Tally {
             *self.commands.entry(name).or_default().get_or_insert(0) += passes;
         }
 
-        for test in &result.last_command.not_judged {
-            let name = Redaction::of(&trial.plan.scenario).text(test);
-            *self.not_judged.entry(name).or_default() += 1;
-        }
-
         for scheduled in &fired {
             for name in scheduled.names() {
                 *self.faults.entry(name).or_default() += 1;
@@ -266,14 +263,17 @@ impl Tally {
     pub(super) fn add_verdicts(&mut self, trial: &Trial, judge: Judge<'_>, report: &SeedReport) {
         let judgement = judge.run(report);
         if judgement.outcome == Outcome::KnownFailure {
-            for check in judgement.failed_checks {
-                *self.known.entry(check).or_default() += 1;
+            for check in &judgement.failed_checks {
+                *self.known.entry(check.clone()).or_default() += 1;
             }
         }
 
         for symptom in Symptom::all(report).filter(|symptom| judge.is_known(symptom)) {
             let name = Redaction::of(&trial.plan.scenario).text(&symptom.name());
             *self.listed.entry(name).or_default() += 1;
+        }
+        if judgement.outcome != Outcome::Fail {
+            self.add_excuses(&trial.plan.scenario, report);
         }
         if let Some(late) = report.late {
             self.late_runs += 1;
@@ -289,6 +289,17 @@ impl Tally {
         self.weak_passes += u64::from(judge.is_weak_pass(runs));
         self.expected =
             ExpectedViolation::sum(self.expected.drain(..).chain(judge.expected_violations(runs)));
+    }
+
+    fn add_excuses(&mut self, scenario: &Scenario, report: &SeedReport) {
+        // A known failure stays among the symptoms, and is counted as such.
+        let is_known = |excuse| Symptom::all(report).any(|symptom| symptom.is_covered_by(excuse));
+        let excuses = report.excused.iter().map(|excused| &excused.excuse);
+        let names = excuses.filter(|excuse| !is_known(*excuse)).map(Excuse::without_time);
+
+        for name in BTreeSet::from_iter(names) {
+            *self.excused.entry(Redaction::of(scenario).text(&name)).or_default() += 1;
+        }
     }
 
     /// Number of runs; if workloads take turns, of those with the workload of a scenario.

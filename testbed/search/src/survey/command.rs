@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
+use testbed::run::facts::cache::Observer;
 use testbed::spec::scenario::{Call, CallKind, Scenario, Target};
 use testbed::spec::system::Source;
 
 use super::{Step, Survey};
-use crate::observer::Observer;
 
 /// Time after a message of the command in which the calls of the system count as its effects.
 const EFFECTS_LAST: Duration = Duration::from_secs(2);

@@ -9,10 +9,10 @@ use std::time::Duration;
 use testbed::fault_event::FAILED_OVER;
 use testbed::plan::{Goal, Plan};
 use testbed::run::effect::fired;
+use testbed::run::facts::cache::Observer;
 use testbed::spec::scenario::{End, Fault, FaultKind, Pick, Scenario, ScheduledFault, Target};
 
 use super::{CALM, Survey};
-use crate::observer::Observer;
 use crate::pace::{self, DEADLINE};
 use crate::repertoire::Repertoire;
 

@@ -11,7 +11,6 @@ use testbed::workload::limits::Limits;
 
 use super::activities::{Activity, Stop};
 use super::{CALM, STEPS, SURGE_RATE, TIMEOUT_MIN, load_factor};
-use crate::observer::without_verdict_on_progress;
 use crate::pace::{self, DEADLINE, Failovers, VICTIMS_MAX};
 use crate::repertoire::Repertoire;
 use crate::victims;
@@ -53,7 +52,7 @@ impl Tour {
 
         // Its load is not the one for which the scenario has bounds.
         first.limits = Limits::default();
-        first = without_verdict_on_progress(first);
+        first = first.without_verdict_on_progress();
 
         // If it fails, a soak repeats it with patience.
         first.workload.recovery_timeout = Some(first.workload.usual_recovery().min(10 * CALM));

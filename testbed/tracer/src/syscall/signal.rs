@@ -29,6 +29,8 @@ pub(super) fn pidfd_send_signal(call: &mut Call, _pidfd: Fd, signal: i32) -> Han
 }
 
 fn send(call: &mut Call, recipient: Recipient, signal: i32) -> Handled {
+    let sender = call.thread().process;
+    call.tracee.note_signal(sender, recipient, signal, call.cluster.now);
     let sent = call.perform();
 
     // Signal 0 only asks whether the recipient exists.

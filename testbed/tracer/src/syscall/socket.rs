@@ -127,6 +127,7 @@ pub(super) fn listen(call: &mut Call, fd: Fd, backlog: u32) -> Handled {
 
     let address = call.network().local_address(socket);
     call.tracee.listened.insert(address);
+    call.process_mut().lineage.has_listened = true;
     Ok(Outcome::Return(0))
 }
 
@@ -157,6 +158,7 @@ pub(super) fn accept4(
         return endpoint.wait(call, PollFlags::IN, 0);
     }
     call.made_progress();
+    call.process_mut().lineage.has_accepted = true;
     let Kind::Inet(listener) = endpoint.kind else {
         return unix::check_open(call).map(|()| Outcome::Pass);
     };

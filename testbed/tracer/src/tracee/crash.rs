@@ -14,7 +14,8 @@ use crate::dump::{Dump, Language};
 use crate::{core_file, symbol};
 
 /// The signals that a program causes by an error.
-const ERRORS: [i32; 8] = [SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS, SIGXFSZ];
+pub(super) const ERRORS: [i32; 8] =
+    [SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP, SIGSYS, SIGXFSZ];
 
 /// A process that has survived this many causes them on purpose, and their places are not worth the
 /// time.
@@ -83,20 +84,27 @@ impl Tracee {
         }
     }
 
-    /// Notes the end of a process, if it is a crash.
+    /// Notes the end of a process, if it is a crash or the error of a worker.
     pub(super) fn note_end(
-        &self,
-        errors: &ErrorSignals,
+        &mut self,
+        super::Process { errors, lineage, .. }: &super::Process,
         status: ExitStatus,
         cluster: &mut Cluster,
     ) {
-        if let Some(id) = errors.cause_of(status) {
+        let place = errors.open.as_ref().and_then(|open| open.place.clone());
+        let cause = errors.cause_of(status);
+        if let Some(id) = cause {
             let crash = Crash { id, time: cluster.now, seed: self.seed };
             cluster.crashes.note(self.machine, &self.name, crash);
-
-            let place = errors.open.as_ref().and_then(|open| open.place.clone());
-            cluster.crash_places.extend(place.map(|place| (self.machine, place)));
+            cluster.crash_places.extend(place.clone().map(|place| (self.machine, place)));
         }
+
+        // The kernel kills a process at once if that blocks or ignores the signal of its error.
+        let is_crash = cause.is_some() || status.signal().is_some_and(|one| ERRORS.contains(&one));
+        let end = lineage.bad_end(status, is_crash.then_some(place), cluster.now);
+
+        // Many programs answer a request to stop with an exit code that is not 0.
+        self.bad_ends.extend(end.filter(|_| is_crash || self.ends_in_shutdown.is_none()));
     }
 
     /// Dumps a process. `marked` is the id of a thread, and `signal` that of its crash, or 0.

@@ -12,9 +12,7 @@ use crate::dump::{Dump, Language};
 use crate::sys;
 use crate::tracee::crash::Traceback;
 use crate::tracee::thread::{Event, Number, Thread, Wait};
-
-/// Programs that only start a server, and wait for it.
-const SHELLS: [&str; 5] = ["sh", "dash", "bash", "zsh", "busybox"];
+use crate::tracee::worker::{BadEnd, is_shell, program_of};
 
 /// Time that a runtime gets to print its stacks, and for which its busy threads stand still.
 const TRACEBACK_TIMEOUT: u64 = SECOND;
@@ -24,6 +22,11 @@ impl Tracer {
     /// The crashes so far.
     pub fn crashes(&mut self) -> &mut Crashes {
         &mut self.cluster.crashes
+    }
+
+    /// Takes the crashes of the processes of a program, and the errors of its workers.
+    pub fn take_bad_ends(&mut self, tracee: TraceeId) -> Vec<BadEnd> {
+        std::mem::take(&mut self.job(tracee).tracee.bad_ends)
     }
 
     /// Dumps the processes of a program one by one, with their cores in a directory. That of the
@@ -41,8 +44,7 @@ impl Tracer {
             if Some(thread.inner_id) == marked {
                 numbers.sort_by_key(|number| *number != thread.process);
             } else if matches!(thread.awaited(), Some(Event::Child))
-                && let Ok(program) = std::fs::read_link(format!("/proc/{}/exe", thread.pid))
-                && SHELLS.iter().any(|shell| program.ends_with(shell))
+                && program_of(thread.pid).is_some_and(|program| is_shell(&program))
             {
                 numbers.retain(|number| *number != thread.process);
             }

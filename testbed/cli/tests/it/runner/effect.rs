@@ -4,7 +4,7 @@
 
 use checker::{Event, EventKind};
 use search::planner::Planner;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 
 use super::fake::{FakeBackend, Flaw};
 use super::{faults, run, run_seed, scenario, summary};
@@ -45,8 +45,10 @@ fn run_in_which_no_drawn_fault_fires_is_vacuous() {
     let mut vacuous = 0;
     for seed in 0..6 {
         let (report, result) = run_seed(&FakeBackend(Flaw::NoRolesUntil(60)), &scenario, seed);
-        let is_vacuous =
-            report.failures.iter().any(|why| matches!(why, Failure::NoDrawnFault { .. }));
+        let is_vacuous = report
+            .failures
+            .iter()
+            .any(|why| matches!(why, Failure { kind: Kind::NoDrawnFault, .. }));
         assert_eq!(is_vacuous, faults(&result).is_empty(), "{:?}", report.failures);
         vacuous += u32::from(is_vacuous);
     }
@@ -56,7 +58,7 @@ fn run_in_which_no_drawn_fault_fires_is_vacuous() {
 #[test]
 fn fault_that_meets_no_operation_is_vacuous() {
     let (report, _) = run(Flaw::Nothing, "[[fault]]\nat = '0s'\nkill = 'node(2)'\nfor = '1ms'\n");
-    let [failure @ Failure::NoEffect { fault: 1, .. }] = &report.failures[..] else {
+    let [failure @ Failure { kind: Kind::NoEffect, .. }] = &report.failures[..] else {
         panic!("{:?}", report.failures);
     };
     assert!(failure.is_vacuous());
@@ -69,7 +71,10 @@ fn power_loss_is_vacuous_only_before_the_first_operation() {
         let workload = "workload = { clients = 1, ops_per_second = 2, min_ok = 1 }";
         let text = format!("{workload}\n[[fault]]\nat = '{at}'\n{fault} = 'node(2)'\nfor = '1ms'");
         let (report, _) = run(Flaw::Nothing, &text);
-        report.failures.iter().any(|failure| matches!(failure, Failure::NoEffect { .. }))
+        report
+            .failures
+            .iter()
+            .any(|failure| matches!(failure, Failure { kind: Kind::NoEffect, .. }))
     };
 
     assert!(is_vacuous("pause", "3s"), "an operation is open at that time");
@@ -82,13 +87,21 @@ fn full_disk_that_no_write_meets_is_vacuous() {
     let text = "name = 'x'\n[[fault]]\nat = '2s'\ndisk = { node = 'leader', fault = 'full' }\n";
     let scenario = sut("kv").parse("x", "x.toml", text).unwrap();
     let (report, _) = run_seed(&FakeBackend(Flaw::DisksHold), &scenario, 7);
-    assert!(matches!(report.failures[..], [Failure::NoEffect { .. }]), "{:?}", report.failures);
+    assert!(
+        matches!(report.failures[..], [Failure { kind: Kind::NoEffect, .. }]),
+        "{:?}",
+        report.failures
+    );
 }
 
 #[test]
 fn fault_that_the_backend_refuses_fails_the_run() {
     let (report, _) = run(Flaw::RefusesFaults, KILL_LEADER);
-    assert!(matches!(report.failures[..], [Failure::FaultFailed { .. }]), "{:?}", report.failures);
+    assert!(
+        matches!(report.failures[..], [Failure { kind: Kind::FaultFailed, .. }]),
+        "{:?}",
+        report.failures
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ use testbed::name::Name;
 use testbed::nemesis::{Actions, FaultResult, Nemesis};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::run::{Ending, Run};
 use testbed::seed::stream;
 use testbed::spec::scenario::{Action, Capability, DiskFault, End, Scenario, Target};
@@ -95,7 +95,7 @@ impl Backend for FakeBackend {
                 flaw,
             };
             if flaw == Flaw::NeverReady {
-                return RunResult::failed(Failure::not_ready("no writer".to_owned()));
+                return RunResult::failed(Failure::new(Kind::NotReady, "no writer".to_owned()));
             }
 
             let cluster = Arc::new(cluster);

@@ -5,7 +5,7 @@
 
 use checker::NodeEventKind;
 use testbed::cluster::Endpoint::Node;
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 
 use super::fake::{FakeBackend, Flaw};
 use super::{run, run_seed};
@@ -161,14 +161,16 @@ fn a_node_with_damage_in_an_old_file_has_to_refuse_and_stays_down() {
 
     assert_eq!(refused(Flaw::DamageIsSeen, "sealed"), []);
     assert_eq!(refused(Flaw::DamageIsSeen, "engine"), []);
-    let [Failure::NodeKeptRunning { node: Node(2), .. }] = refused(Flaw::Nothing, "sealed")[..]
+    let [Failure { kind: Kind::NodeKeptRunning, host: Some(Node(2)), .. }] =
+        refused(Flaw::Nothing, "sealed")[..]
     else {
         panic!("it starts, and no failure is reported");
     };
     assert_eq!(refused(Flaw::Nothing, "engine"), []);
 
     // The other members can repair damage at the end of a log.
-    let [Failure::NodeStopped { node: Node(2), .. }] = refused(Flaw::DamageIsSeen, "tail")[..]
+    let [Failure { kind: Kind::NodeStopped, host: Some(Node(2)), .. }] =
+        refused(Flaw::DamageIsSeen, "tail")[..]
     else {
         panic!("it refuses, and no failure is reported");
     };
@@ -307,7 +309,7 @@ fn node_whose_disk_is_replaced_stays_down_until_the_fault_is_over() {
 fn a_disk_fault_that_nothing_came_of_has_not_fired() {
     let fault = "[[fault]]\nat = \"5s\"\ndisk = { node = \"writer(0)\", fault = \"failed-fsync\" }\nfor = \"5s\"\n";
     let (report, _) = run(Flaw::DisksHold, fault);
-    let is_missing = |failure: &Failure| matches!(failure, Failure::NeverFired { fault: 1, .. });
+    let is_missing = |failure: &Failure| matches!(failure, Failure { kind: Kind::NeverFired, .. });
     assert!(report.failures.iter().any(is_missing), "{:?}", report.failures);
 
     let (report, _) = run(Flaw::DisksHold, &format!("{fault}start_by = \"9s\"\n"));
@@ -324,7 +326,9 @@ fn node_that_keeps_running_after_a_disk_failure_fails_the_run() {
             "[[fault]]\nat = \"5s\"\ndisk = {{ node = \"writer(0)\", fault = \"{fault}\" }}\nfor = \"5s\"\n"
         );
         let (report, _) = run(Flaw::NodeGoesOn, &fault);
-        let [Failure::NodeKeptRunning { node: Node(1), .. }] = &report.failures[..] else {
+        let [Failure { kind: Kind::NodeKeptRunning, host: Some(Node(1)), .. }] =
+            &report.failures[..]
+        else {
             panic!("{:?}", report.failures);
         };
     }

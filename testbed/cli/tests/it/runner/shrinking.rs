@@ -136,7 +136,7 @@ fn the_times_of_a_shrunk_file_are_whole_milliseconds_and_those_that_were_run() {
 
 #[test]
 fn panics_stopped_nodes_and_unknown_verdicts_are_shrunk() {
-    let stopped = Failure::NodeStopped { node: Node(2), why: "the disk is full".to_owned() };
+    let stopped = Failure::stopped(Node(2), "the disk is full".to_owned());
     for (flaw, symptom) in [
         (Flaw::Panics, None),
         (Flaw::NodeStops, Some(Symptom::Failed(stopped))),

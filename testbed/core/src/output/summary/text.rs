@@ -2,7 +2,8 @@
 
 use checker::text::{counted, printable};
 
-use super::{BatchSummary, Tally};
+use super::{BatchSummary, ExcusedInSeed, Tally};
+use crate::judge::Outcome;
 use crate::problem::listed;
 use crate::workload::Check;
 
@@ -10,6 +11,8 @@ use crate::workload::Check;
 const NAMED_MAX: usize = 12;
 /// Maximum number of failed seeds that are listed for a batch.
 const FAILED_SHOWN_MAX: usize = 3;
+/// Maximum number of excuses that are listed for a batch.
+const EXCUSED_SHOWN_MAX: usize = 5;
 /// Maximum number of lines of evidence for a guarantee.
 const EVIDENCE_MAX: usize = 8;
 
@@ -40,6 +43,7 @@ impl BatchSummary {
         if !self.is_row {
             self.add_holding(&mut lines);
             self.add_statistics(&mut lines);
+            self.add_excused(&mut lines);
         }
 
         lines.extend(self.disk_model.map(|model| format!("disk model: {model}")));
@@ -118,6 +122,25 @@ impl BatchSummary {
 
         if !self.not_checked.is_empty() {
             lines.push(format!("not checked by this workload: {}", listed(&self.not_checked)));
+        }
+    }
+
+    /// Lists the excuses. Beside a failure they would only distract, so the report has them.
+    fn add_excused(&self, lines: &mut Vec<String>) {
+        if self.judgement.outcome > Outcome::Inconclusive {
+            return;
+        }
+
+        for ExcusedInSeed { seed, excused } in self.excused.iter().take(EXCUSED_SHOWN_MAX) {
+            lines.push(format!(
+                "{}excused: {}",
+                self.prefix(*seed),
+                printable(&excused.to_string())
+            ));
+        }
+        if self.excused.len() > EXCUSED_SHOWN_MAX {
+            let more = counted(self.excused.len() - EXCUSED_SHOWN_MAX, "more excuse");
+            lines.push(format!("and {more} in report.json"));
         }
     }
 

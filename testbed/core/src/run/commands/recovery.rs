@@ -6,36 +6,29 @@
 //! command   ├─ load ─┤   ├─ fails ─┤ ├─ fails ─┤  ├─ passes ─┤
 //! ```
 //!
-//! A test that a fault has interrupted may leave a row behind, and then fail for ever. To tell that
-//! from a system that stays broken, a **control** run interrupts the command at its requests, but
-//! has no faults. The tests that fail after that are not judged.
-//!
-//! But a server may also leak something whenever a client goes away. A restart cures that, and
-//! keeps a row. If it cures a test, either may be the cause, and the run is inconclusive. So is a
-//! run in which such a test fails without reaching a server that it reaches in the control.
+//! One pass may be luck, so it takes [several in a row](crate::run::standard). `control.rs` tells a
+//! system that stays broken from a test that its earlier runs have broken.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
-use checker::EventKind;
-use checker::text::counted;
-use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::control::{self, Conclusion, Control, EACH_REQUEST_UP_TO, describe_skips};
 use super::output::Output;
-use super::{Attempt, Commands, End, LEAD_IN, file_name, mistake, shown, skipped_by};
-use crate::cluster::{Endpoint, ResolvedFault, ResolvedPoint, TestStatus, Upstream};
+use super::{Attempt, Commands, End, LEAD_IN, failed_test, file_name, mistake, shown, skipped_by};
+use crate::cluster::{Endpoint, ResolvedFault, ResolvedPoint, TestStatus};
 use crate::fault_event::FaultEvent;
 use crate::nemesis::FaultResult;
-use crate::plan::{Goal, Plan};
-use crate::problem::listed;
-use crate::run::RunAside;
-use crate::run::repeat::hash;
-use crate::run::result::{Failure, RunResult};
-use crate::run::subject::Subject;
-use crate::spec::scenario::{self, Call, Point, Scenario, Side, Start, Target};
-use crate::workload::{Completion, Judged};
+use crate::run::result::{Failure, Kind};
+use crate::run::{Aside, standard};
+use crate::spec::scenario::{self, Call, Point, Side, Start, Target};
+use crate::workload::Completion;
+
+/// The excuse of a test that also fails in the control.
+pub(in crate::run) const FRAGILE: &str =
+    "it can fail after an earlier or an interrupted run of the command, even without faults";
 
 /// Poll interval for the end of a fault.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,41 +36,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The first pause between two attempts to pass. It doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 
-/// The control interrupts a command at each of its first requests, and then at ever fewer.
-const EACH_REQUEST_UP_TO: u32 = 12;
+/// Number of passes in a row that show a recovery. Failed attempts add to it, up to the maximum.
+const PASSES_MIN: usize = 2;
+const PASSES_MAX: usize = 5;
 
 /// The time that the control gives a host to start again, and the number of attempts after that.
 const RESTART_TAKES: Duration = Duration::from_secs(15);
 const ATTEMPTS_AFTER_RESTART: u32 = 3;
 
-/// What runs without faults show of a command. Tests are known by their names.
-#[derive(Clone)]
-struct Control {
-    /// The tests that fail on a new system.
-    broken: BTreeSet<String>,
-    /// The others that fail once the command has been interrupted, or has run before.
-    fragile: BTreeSet<String>,
-    /// Those of them that pass again after a restart of all hosts.
-    cured: BTreeSet<String>,
-    /// Whether the command was interrupted at every one of its requests.
-    is_complete: bool,
-    /// The upstreams that reply while the fragile tests fail.
-    answered: BTreeSet<Upstream>,
+/// How the attempts after the faults have gone.
+#[derive(Default)]
+struct Attempts {
+    /// Number of those that have failed.
+    failed: usize,
+    /// Number of those that have failed right after a pass.
+    relapses: usize,
+    /// Number of the latest ones in which only fragile tests have failed.
+    excusable: usize,
 }
 
-/// Who is to blame for the tests that fail after the faults.
-enum Conclusion {
-    /// The system, for all tests but these.
-    Blame { excused: BTreeSet<String> },
-    /// The tests themselves.
-    Excuse,
-    /// Either may be, for this reason.
-    Doubt(String),
+impl Attempts {
+    fn passes_needed(&self) -> usize {
+        // The first attempt often only finds a dead connection.
+        PASSES_MAX.min(PASSES_MIN + (self.failed - self.excusable).saturating_sub(1))
+    }
 }
 
 impl Commands<'_> {
     /// Runs a command as the load, and again after the faults.
-    pub(super) async fn run_ordinary(&self, words: &[String], aside: Option<RunAside>) {
+    pub(super) async fn run_ordinary(&self, words: &[String], aside: Option<Aside>) {
         let Some(interrupted) = self.load(words).await else { return };
 
         // A short command must not cut an outage short.
@@ -146,14 +133,16 @@ impl Commands<'_> {
         &self,
         words: &[String],
         interrupted: &BTreeSet<String>,
-        aside: Option<RunAside>,
+        aside: Option<Aside>,
     ) {
         let wait = self.record.patience.wait();
         let healed = self.cluster.traffic();
         let mut old_connections = healed.connections.clone();
         let mut pause = PAUSE_MIN;
+        let mut attempts = Attempts::default();
         loop {
-            let Some(attempt) = self.attempt_at_each_replica(words).await else { return };
+            let Some(attempt) = self.series(words, &mut attempts, aside).await else { return };
+            let excusable = std::mem::take(&mut attempts.excusable);
             let failed = failed_tests(&attempt);
             let traffic = self.cluster.traffic();
 
@@ -165,8 +154,7 @@ impl Commands<'_> {
 
             if failed.is_empty() {
                 // Many tests skip themselves while the system is unavailable.
-                let skipped = skipped_by(&*attempt.command);
-                match aside.map_or(0, |run| further_skips(self.scenario, skipped, run)) {
+                match self.further_skips(&attempt, aside) {
                     0 => {
                         self.judge(attempt);
                         return;
@@ -178,7 +166,7 @@ impl Commands<'_> {
                 }
             } else if !has_closed_some && (pause > PAUSE_MIN || wait.is_over()) {
                 // The control is costly, so one failure is not enough to ask it.
-                let conclusion = match aside.and_then(|run| self.control(run)) {
+                let conclusion = match aside.and_then(|aside| Control::of(aside, self.scenario)) {
                     Some(control) => {
                         let answered = traffic.answered_since(&healed);
                         let silent = control.silent_upstream(&answered, &self.record.lost());
@@ -188,7 +176,13 @@ impl Commands<'_> {
                 };
                 match conclusion {
                     Some(Conclusion::Blame { excused }) => return self.blame(attempt, &excused),
-                    Some(Conclusion::Excuse) => return self.excuse(attempt, &failed),
+                    Some(Conclusion::Excuse) => {
+                        // The other tests may have been lucky.
+                        attempts.excusable = excusable + 1;
+                        if attempts.excusable >= attempts.passes_needed() || wait.is_over() {
+                            return self.excuse(attempt, &failed);
+                        }
+                    }
                     Some(Conclusion::Doubt(why)) => return self.doubt(attempt, why),
                     None => {}
                 }
@@ -202,25 +196,49 @@ impl Commands<'_> {
         }
     }
 
-    /// Makes an attempt to pass. A short command may pass at one replica while another is broken.
-    /// So it is repeated until it fails or each replica has replied, but at most once for each.
-    async fn attempt_at_each_replica<'w>(&self, words: &'w [String]) -> Option<Attempt<'w>> {
+    /// Repeats the command until it fails or has passed often enough. Returns the last attempt.
+    ///
+    /// A short command makes few requests, and may pass at one replica while another is broken. So
+    /// it is also repeated until it has got enough replies, and once for each replica.
+    async fn series<'w>(
+        &self,
+        words: &'w [String],
+        attempts: &mut Attempts,
+        aside: Option<Aside>,
+    ) -> Option<Attempt<'w>> {
         *self.attempts_after_faults.lock() += 1;
         let before = self.cluster.traffic();
 
         let mut passes = 0;
         loop {
             let attempt = self.attempt(0, words, pending()).await?;
-            if !failed_tests(&attempt).is_empty() {
+            if !failed_tests(&attempt).is_empty() || self.further_skips(&attempt, aside) > 0 {
+                attempts.failed += 1;
+                attempts.relapses += usize::from(passes > 0);
                 return Some(attempt);
             }
 
+            // The backend may see no replies, or the command may not wait for any.
             passes += 1;
-            if passes >= self.cluster.traffic().partly_used_replicas(&before) {
+            let traffic = self.cluster.traffic();
+            let replies = traffic.replies_to_clients(&before) as usize;
+            let has_enough =
+                replies == 0 || replies.max(passes) >= standard::series(attempts.relapses);
+            if has_enough
+                && passes >= attempts.passes_needed().max(traffic.partly_used_replicas(&before))
+            {
                 return Some(attempt);
             }
             self.pass_over(attempt);
         }
+    }
+
+    /// The number of tests that an attempt has skipped, but that run without faults.
+    fn further_skips(&self, attempt: &Attempt<'_>, aside: Option<Aside>) -> usize {
+        let skipped = skipped_by(&*attempt.command);
+        let usual =
+            aside.filter(|_| skipped > 0).and_then(|aside| control::skips(aside, self.scenario));
+        usual.map_or(0, |usual| skipped.saturating_sub(usual))
     }
 
     /// Records an attempt whose failure says nothing about the system.
@@ -238,65 +256,41 @@ impl Commands<'_> {
     /// Reports the failed tests, except some.
     fn blame(&self, attempt: Attempt<'_>, excused: &BTreeSet<String>) {
         self.judge(attempt);
-        self.failures.lock().retain(|failure| {
-            !matches!(failure, Failure::CommandFailed { test, .. } if excused.contains(test))
-        });
+        let is_fragile = |failure: &mut Failure| {
+            failure.label.as_ref().is_some_and(|test| excused.contains(test))
+        };
+        self.fragile.lock().extend(self.failures.lock().extract_if(.., is_fragile));
     }
 
     /// Ends a run in which only such tests fail as do so without faults, too.
     fn excuse(&self, attempt: Attempt<'_>, excused: &BTreeSet<String>) {
-        let why = "after an earlier or an interrupted run of the command, even without faults";
         let output = Output::new(&attempt.command.output());
         let mut tests = attempt.command.junit().unwrap_or_else(|| output.listed_tests());
         tests.retain(|test| test.status != TestStatus::Failed);
 
         if tests.iter().any(|test| test.status == TestStatus::Passed) || output.counts_a_pass() {
-            let note = format!("not judged: {}, which can fail {why}", listed(excused));
-            self.notes.lock().push(note);
-            self.last.lock().not_judged.clone_from(excused);
+            let failure =
+                |test: &String| failed_test(test, &format!("{test} fails after the faults"));
+            self.fragile.lock().extend(excused.iter().map(failure));
             self.tests.lock().extend(tests);
             return self.complete(attempt, &Completion::ok(checker::Value::Null));
         }
 
         let what = format!(
-            "{} fails {why}, so it cannot show a recovery; let each test use data of its own{}",
+            "{} fails after an earlier or an interrupted run of the command, even without faults, \
+             so it cannot show a recovery; let each test use data of its own{}",
             shown(attempt.words),
             output.end()
         );
-        self.failures.lock().push(Failure::NothingTested { what });
+        self.failures.lock().push(Failure::new(Kind::NothingTested, what));
         self.pass_over(attempt);
     }
 
     /// Ends a run in which either the system has not recovered, or its tests are to blame.
     fn doubt(&self, attempt: Attempt<'_>, why: String) {
         let what = why + &Output::new(&attempt.command.output()).end();
-        self.failures.lock().push(Failure::UnclearRecovery { what });
+        self.failures.lock().push(Failure::new(Kind::UnclearRecovery, what));
         self.pass_over(attempt);
-    }
-
-    /// Makes the runs without faults.
-    fn control(&self, run: RunAside) -> Option<Control> {
-        static KNOWN: Mutex<BTreeMap<String, Option<Control>>> = Mutex::new(BTreeMap::new());
-
-        let (plain, key) = plain_run(self.scenario)?;
-        let compute = || {
-            let program = &self.scenario.command()?.words[0];
-            let broken = failed_in(&run(&plain), program);
-
-            let result = run(&Plan { goal: Goal::Leftovers, ..plain.clone() });
-            let stops = result.history.iter().filter(|event| event.kind == EventKind::Info);
-            let is_complete = stops.count() <= EACH_REQUEST_UP_TO as usize;
-            let fragile = &failed_in(&result, program) - &broken;
-            let answered = result.last_command.answered;
-
-            let mut cured = fragile.clone();
-            if !cured.is_empty() {
-                let result = run(&Plan { goal: Goal::LeftoversOnDisk, ..plain.clone() });
-                cured = &cured - &failed_in(&result, program);
-            }
-            Some(Control { broken, fragile, cured, is_complete, answered })
-        };
-        KNOWN.lock().entry(key).or_insert_with(compute).clone()
     }
 
     /// The workload of the control: kills the command after its first request, then after its
@@ -350,124 +344,6 @@ impl Commands<'_> {
     }
 }
 
-impl Control {
-    /// Decides who is to blame for some failed tests. `None` if another attempt may tell more.
-    fn conclude(
-        &self,
-        failed: &BTreeSet<String>,
-        interrupted: &BTreeSet<String>,
-        silent: Option<Upstream>,
-        is_last_attempt: bool,
-    ) -> Option<Conclusion> {
-        let excused = self.excused(failed, interrupted);
-        if excused != *failed {
-            let is_final = is_last_attempt || !failed.is_disjoint(&self.broken);
-            return is_final.then_some(Conclusion::Blame { excused });
-        }
-        if !failed.is_disjoint(&self.cured) {
-            return Some(Conclusion::Doubt(describe_leak(&(failed & &self.cured))));
-        }
-
-        let Some(silent) = silent else { return Some(Conclusion::Excuse) };
-        is_last_attempt.then(|| Conclusion::Doubt(describe_silence(failed, silent)))
-    }
-
-    /// Those of some failed tests for which the system may not be to blame.
-    fn excused(
-        &self,
-        failed: &BTreeSet<String>,
-        interrupted: &BTreeSet<String>,
-    ) -> BTreeSet<String> {
-        // In a suite that leaves things behind, a fault may have found a place that the control has
-        // skipped.
-        let may_lack_some = !self.is_complete && !self.fragile.is_empty();
-        let is_excused = |test: &&String| {
-            self.fragile.contains(*test)
-                || (may_lack_some && interrupted.contains(*test) && !self.broken.contains(*test))
-        };
-        failed.iter().filter(is_excused).cloned().collect()
-    }
-
-    /// An upstream that replies in the control, but is not among those that have `answered` in a
-    /// run. Leftovers do not explain that. Any replica will do, and `lost` nodes ask nobody.
-    fn silent_upstream(
-        &self,
-        answered: &BTreeSet<Upstream>,
-        lost: &BTreeSet<u64>,
-    ) -> Option<Upstream> {
-        self.answered.iter().copied().find(|usual| {
-            let is_lost = usual.client.node().is_some_and(|node| lost.contains(&node));
-            !is_lost && !answered.iter().any(|one| one.is_like(*usual))
-        })
-    }
-}
-
-/// Doubts the pass of a run in real time whose command has skipped more tests after the recovery
-/// than it does without faults. Such a run cannot wait for a control, which therefore follows it.
-pub(in crate::run) fn doubt_skips(
-    scenario: &Scenario,
-    result: &RunResult,
-    run: impl FnOnce(&Plan) -> RunResult,
-) -> Option<Failure> {
-    if scenario.judged() != Some(Judged::AfterRecovery) || scenario.faults.is_empty() {
-        return None;
-    }
-
-    let count = further_skips(scenario, result.last_command.skipped, run);
-    let words = &scenario.command()?.words;
-    (count > 0).then(|| Failure::UnclearRecovery { what: describe_skips(words, count) })
-}
-
-/// By how many `skipped` exceeds the number of tests that the command skips without faults.
-fn further_skips(
-    scenario: &Scenario,
-    skipped: usize,
-    run: impl FnOnce(&Plan) -> RunResult,
-) -> usize {
-    static KNOWN: Mutex<BTreeMap<String, Option<usize>>> = Mutex::new(BTreeMap::new());
-
-    let Some((plain, key)) = plain_run(scenario).filter(|_| skipped > 0) else { return 0 };
-
-    // A command that fails without faults has no count to compare with.
-    let compute = || {
-        let result = run(&plain);
-        let has_failed = result.failures.iter().any(Failure::is_of_command);
-        (!has_failed).then_some(result.last_command.skipped)
-    };
-    let usual = *KNOWN.lock().entry(key).or_insert_with(compute);
-    usual.map_or(0, |usual| skipped.saturating_sub(usual))
-}
-
-fn describe_skips(words: &[String], count: usize) -> String {
-    format!(
-        "after the faults, {} skips {} that it runs without faults, so the system may not have \
-         recovered; let a test fail if the system is unavailable",
-        shown(words),
-        counted(count, "test")
-    )
-}
-
-fn describe_leak(cured: &BTreeSet<String>) -> String {
-    format!(
-        "after an interrupted run of the command, {} fails until the servers are restarted; either \
-         a server leaks something when a client goes away, or it keeps the data of a test in \
-         memory; mend the server, or let each test use data of its own",
-        listed(cured)
-    )
-}
-
-fn describe_silence(
-    failed: &BTreeSet<String>,
-    Upstream { client, server, .. }: Upstream,
-) -> String {
-    format!(
-        "{} can fail for what earlier runs of the command have left behind, but {server} has not \
-         replied to {client} since the faults, so the system may not have recovered; let each test \
-         use data of its own",
-        listed(failed)
-    )
-}
-
 /// A run in real time cannot make a control.
 fn describe_no_control(words: &[String]) -> String {
     format!(
@@ -475,14 +351,6 @@ fn describe_no_control(words: &[String]) -> String {
          time can tell",
         shown(words)
     )
-}
-
-/// The run without faults, which is the same for all seeds, and a key for its results.
-fn plain_run(scenario: &Scenario) -> Option<(Plan, String)> {
-    let plain = Plan::new(scenario.without_faults()?, 0);
-    let flags = serde_json::to_string(&Subject::of(&plain.scenario)).ok()?;
-    let key = hash((plain.scenario.to_toml(), &plain.scenario.system().text, flags));
-    Some((plain, key))
 }
 
 /// The tests that have failed in an attempt. If the command names none, it stands for them.
@@ -502,14 +370,4 @@ fn failed_tests(attempt: &Attempt<'_>) -> BTreeSet<String> {
         names.insert(file_name(&attempt.words[0]));
     }
     names
-}
-
-/// The same for a whole run.
-fn failed_in(result: &RunResult, program: &str) -> BTreeSet<String> {
-    let name = |failure: &Failure| match failure {
-        Failure::CommandFailed { test, .. } => Some(test.clone()),
-        Failure::CommandHangs { .. } => Some(file_name(program)),
-        _ => None,
-    };
-    result.failures.iter().filter_map(name).collect()
 }

@@ -1,14 +1,15 @@
 //! Which kinds of operations have yet to show that they work again, and at which nodes.
 //!
-//! A follower may refuse writes, so one answer at any node is usually enough. But if the nodes have
-//! served a function side by side before the first fault, it needs no role, and each must serve it
-//! again.
+//! A follower may refuse writes, so it is usually enough that any node serves a function. But if the
+//! nodes have served it side by side before the first fault, it needs no role, and each must serve
+//! it again. After faults, a node must also meet the [`Standard`] of the calm time.
 
 use std::collections::BTreeMap;
 
 use checker::{History, Operation};
 
 use crate::fault_event::FaultPeriods;
+use crate::run::standard::{SERIES_MAX, Standard, Trial, counts_as_answer, is_answered};
 use crate::run::statistics::has_only_reads;
 use crate::spec::scenario::{Expectation, Scenario};
 use crate::spec::system::Serves;
@@ -31,10 +32,65 @@ pub(super) struct Duty {
     pub(super) may_fail: bool,
     /// Whether it has been tried in vain since the last fault.
     pub(super) is_suspect: bool,
+    /// Whether its last call has got no answer. Otherwise its answers may only have been luck.
+    pub(super) lacks_answer: bool,
 }
 
-/// The duties whose last call began before the last fault was over, or got no answer.
-pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods) -> Vec<Duty> {
+impl Duty {
+    /// Whether a node can fulfil it.
+    pub(super) fn is_of(&self, node: u64) -> bool {
+        self.node.is_none_or(|own| own == node)
+    }
+}
+
+/// What shows whether the functions work as well as before the faults.
+#[derive(Default)]
+pub(super) struct Trials {
+    /// By function. One that has none needs only one answer.
+    pub(super) standards: BTreeMap<String, Standard>,
+    /// By function, and by node.
+    of_nodes: BTreeMap<String, BTreeMap<u64, Trial>>,
+}
+
+impl Trials {
+    /// Adds an attempt. Returns whether its function has relapsed at that node.
+    pub(super) fn push(&mut self, function: &str, node: u64, is_answered: bool) -> bool {
+        let trial = self.of_nodes.entry(function.to_owned()).or_default().entry(node).or_default();
+        trial.push(is_answered);
+        trial.has_relapsed() && self.standards.contains_key(function)
+    }
+
+    /// The trials at the nodes that can fulfil a duty.
+    pub(super) fn of<'a>(&'a self, duty: &'a Duty) -> impl Iterator<Item = &'a Trial> {
+        let all = self.of_nodes.get(&duty.function).into_iter().flatten();
+        all.filter(|(node, _)| duty.is_of(**node)).map(|(_, trial)| trial)
+    }
+
+    /// Whether the answers so far rule out luck.
+    pub(super) fn confirm(&self, duty: &Duty) -> bool {
+        let standard = self.standards.get(&duty.function);
+        standard.is_none_or(|standard| self.of(duty).any(|trial| trial.meets(*standard)))
+    }
+
+    /// Whether a node has had the longest series, so that a poor result is no bad luck.
+    pub(super) fn are_complete(&self, duty: &Duty) -> bool {
+        self.of(duty).any(|trial| trial.latest().attempts == SERIES_MAX)
+    }
+
+    /// Whether a node has answered without a relapse, although perhaps not often yet.
+    pub(super) fn are_clean(&self, duty: &Duty) -> bool {
+        self.of(duty).any(|trial| trial.has_answer() && !trial.has_relapsed())
+    }
+}
+
+/// The duties whose last call began before the last fault was over, or got no answer. If the
+/// cluster `is_whole` again, also those that have yet to meet their standard.
+pub(super) fn open(
+    scenario: &Scenario,
+    history: &History,
+    faults: &FaultPeriods,
+    is_whole: bool,
+) -> (Vec<Duty>, Trials) {
     // Without faults, `progress` decides about a function that has never worked. A soak and its
     // shrunk files often waive that check.
     let expects_progress = scenario.promises().expected(PROGRESS) != Expectation::Any;
@@ -48,6 +104,7 @@ pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods
     }
 
     let mut duties = Vec::new();
+    let mut trials = Trials::default();
     for (function, mut all) in by_function {
         // A transaction that only reads says nothing about those that write.
         if function == Function::TXN.name() {
@@ -69,21 +126,32 @@ pub(super) fn open(scenario: &Scenario, history: &History, faults: &FaultPeriods
             .all
             .last()
             .is_some_and(|last| last.invocation().time >= healed_at && is_open(last));
-        let duty = |node| Duty { function: function.to_owned(), node, may_fail, is_suspect };
-        if calls.all.last().is_some_and(is_open) {
-            duties.push(duty(None));
+        let by_node = calls.by_node(|_| true);
+
+        // The workload does not draw a function that only the final reads use.
+        let is_drawn = |call: &&Operation| scenario.sessions().is_of_workload(call.process());
+        if is_whole && !faults.0.is_empty() && !may_fail && calls.all.iter().any(is_drawn) {
+            trials
+                .standards
+                .insert(function.to_owned(), Standard::of(scenario, &calls.all, calm_until));
+        }
+        for (node, calls) in &by_node {
+            for call in calls.iter().filter(|call| call.invocation().time >= healed_at) {
+                trials.push(function, *node, counts_as_answer(scenario, call));
+            }
         }
 
-        let by_node = calls.by_node(|_| true);
-        let peers = calls.peers().into_iter();
-        let silent = peers.filter(|node| by_node[node].last().is_some_and(is_open));
-        duties.extend(silent.map(Some).map(duty));
+        let peers = calls.peers().into_iter().map(|node| (Some(node), by_node[&node].last()));
+        for (node, last) in [(None, calls.all.last())].into_iter().chain(peers) {
+            let lacks_answer = last.is_some_and(is_open);
+            let function = function.to_owned();
+            let duty = Duty { function, node, may_fail, is_suspect, lacks_answer };
+            if lacks_answer || !trials.confirm(&duty) {
+                duties.push(duty);
+            }
+        }
     }
-    duties
-}
-
-fn is_answered(call: &Operation) -> bool {
-    call.is_ok() || call.refusal().is_some()
+    (duties, trials)
 }
 
 /// The calls of one function.

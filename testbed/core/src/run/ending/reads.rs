@@ -17,7 +17,7 @@ use crate::cluster::ResolvedFault;
 use crate::cluster::patience::{CLOCKS_SKIPPED, SKIPPED_TIME, backoff};
 use crate::cluster::session::Session;
 use crate::plan::Goal;
-use crate::run::result::{Failure, Shortfall};
+use crate::run::result::{Failure, Kind, Shortfall};
 use crate::spec::scenario::{Expectation, MachineFault, Transport};
 use crate::units::{Offset, nanoseconds};
 use crate::workload::{Check, Invocation};
@@ -45,7 +45,8 @@ pub(super) struct Unreadable {
 
 impl From<Unreadable> for Failure {
     fn from(Unreadable { key }: Unreadable) -> Self {
-        Self::Unreadable { what: key.map_or("the data".to_owned(), |key| format!("the key {key}")) }
+        let what = key.map_or("the data".to_owned(), |key| format!("the key {key}"));
+        Self::new(Kind::Unreadable, what)
     }
 }
 

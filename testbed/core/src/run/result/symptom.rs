@@ -4,9 +4,10 @@ use std::fmt;
 
 use checker::{Event, Guarantee, Verdict, Witness};
 
-use super::{Failure, SeedReport};
+use super::{Excuse, Failure, Kind, SeedReport, Span};
+use crate::cluster::Endpoint;
 use crate::spec::known_failure::KnownFailure;
-use crate::spec::scenario::Scenario;
+use crate::spec::scenario::{Scenario, Scope};
 use crate::workload::Check;
 
 /// Symptom of a failing run.
@@ -14,8 +15,8 @@ use crate::workload::Check;
 pub enum Symptom {
     /// A guarantee is violated, in the way that [`checker::Evidence::kind`] names.
     Violated(Check, Option<String>),
-    /// The assertion of a program with this message fails.
-    Asserted(String),
+    /// The assertion with this message fails, on the machines of these names.
+    Asserted(String, Vec<String>),
     /// A guarantee cannot be checked.
     Unknown(Check),
     /// The run itself fails. A smaller run must have a failure of the same name.
@@ -33,7 +34,9 @@ impl Symptom {
         // A run that was stopped has assertions, but is not checked.
         let asserted = (report.assertions.failed())
             .filter(|_| report.verdict(Check::ASSERTIONS).is_some())
-            .map(|(message, _)| Self::Asserted(message.into()));
+            .map(|(message, _)| {
+                Self::Asserted(message.into(), report.assertions.culprits(message))
+            });
 
         // Its assertions stand for that check, since each may be known by itself.
         let has_asserted = report.assertions.failed().next().is_some();
@@ -69,12 +72,46 @@ impl Symptom {
             .is_some_and(|rest| rest.is_empty() || rest.starts_with(": "))
     }
 
-    /// Whether a scenario, its system or one of its services lists it as known.
+    /// Whether it is listed under `known_failures`, in a file that may speak for it.
     #[must_use]
     pub fn is_known(&self, scenario: &Scenario) -> bool {
-        let files = scenario.topology().scopes();
-        let of_systems = files.iter().flat_map(|scope| &scope.variant.known_failures);
-        of_systems.chain(&scenario.known_failures).any(|known| self.is_named_by(known))
+        self.listed_by(scenario).is_some()
+    }
+
+    /// Whether the scenario or the system under test lists it. They speak for the whole cluster.
+    pub(crate) fn is_known_to_system(&self, scenario: &Scenario) -> bool {
+        let mut listed = scenario.known_failures.iter().chain(&scenario.variant().known_failures);
+        listed.any(|known| self.is_named_by(known))
+    }
+
+    /// Names the file that lists it. That of a service speaks only for the machines of the service.
+    pub(crate) fn listed_by(&self, scenario: &Scenario) -> Option<String> {
+        if self.is_known_to_system(scenario) {
+            let is_of_scenario = scenario.known_failures.iter().any(|one| self.is_named_by(one));
+            return Some(if is_of_scenario { "the scenario" } else { "the system" }.to_owned());
+        }
+
+        let lists_it = |scope: &Scope<'_>| {
+            scope.variant.known_failures.iter().any(|known| self.is_named_by(known))
+                && self.is_within(*scope)
+        };
+        let service = scenario.topology().scopes().into_iter().find(lists_it)?.service?;
+        Some(format!("the service {service}"))
+    }
+
+    /// Whether it belongs to the machines of a file, and to no others.
+    fn is_within(&self, scope: Scope<'_>) -> bool {
+        let of_services = scope.all_services().into_iter().flat_map(|service| service.hosts);
+        let mut own = scope.nodes();
+        own.extend(of_services);
+
+        match self {
+            Self::Asserted(_, culprits) => {
+                let is_own = |name: &String| own.iter().any(|host| host.to_string() == *name);
+                !culprits.is_empty() && culprits.iter().all(is_own)
+            }
+            _ => self.host().is_some_and(|host| own.contains(&host)),
+        }
     }
 
     fn is_named_by(&self, KnownFailure(known): &KnownFailure) -> bool {
@@ -95,11 +132,40 @@ impl Symptom {
     pub fn kind(&self) -> &str {
         match self {
             Self::Violated(check, _) | Self::Unknown(check) => check.name(),
-            Self::Asserted(_) => "assertions",
+            Self::Asserted(..) => "assertions",
             Self::Failed(failure) if failure.is_of_command() => "exit_code",
-            Self::Failed(Failure::Misbehaved { kind: Failure::NODE_STOPPED, .. }) => "node_stopped",
-            Self::Failed(failure) => failure.into(),
+            Self::Failed(failure) if failure.crash().is_some() => Kind::NodeStopped.into(),
+            Self::Failed(failure) => failure.kind.into(),
         }
+    }
+
+    /// Whether it is a failure of this kind.
+    #[must_use]
+    pub fn is_of_kind(&self, kind: Kind) -> bool {
+        matches!(self, Self::Failed(failure) if failure.kind == kind)
+    }
+
+    /// The narrowest excuse that covers it within a span.
+    #[must_use]
+    pub fn excuse(&self, span: Span, reason: &str) -> Excuse {
+        // Each test of a command fails on its own.
+        let symptom = match self {
+            Self::Failed(failure) if failure.is_of_command() => failure.name(),
+            _ => self.kind().to_owned(),
+        };
+        Excuse { symptom, host: self.host(), span, reason: reason.to_owned() }
+    }
+
+    /// Whether an excuse applies to it.
+    #[must_use]
+    pub fn is_covered_by(&self, excuse: &Excuse) -> bool {
+        let time = if let Self::Failed(failure) = self { failure.time } else { None };
+        let own = self.excuse(Span::ALL, "");
+        excuse.covers(&own.symptom, own.host, time)
+    }
+
+    fn host(&self) -> Option<Endpoint> {
+        if let Self::Failed(failure) = self { failure.host } else { None }
     }
 
     /// Whether it only says that the run has tested nothing. Shrinking such a run is pointless.
@@ -116,7 +182,7 @@ impl Symptom {
                 Verdict::Violated(evidence) if evidence.kind == *kind => Some(evidence.why.clone()),
                 _ => None,
             },
-            Self::Asserted(message) => {
+            Self::Asserted(message, _) => {
                 let failed = report.assertions.failed().find(|(other, _)| other == message);
                 failed.map(|(_, why)| why.to_owned())
             }
@@ -152,7 +218,7 @@ impl Symptom {
         match self {
             Self::Violated(guarantee, None) => guarantee.name().to_owned(),
             Self::Violated(guarantee, Some(kind)) => format!("{guarantee}: {kind}"),
-            Self::Asserted(message) => format!("assertion \"{message}\""),
+            Self::Asserted(message, _) => format!("assertion \"{message}\""),
             Self::Unknown(guarantee) => format!("{guarantee} unknown"),
             Self::Failed(failure) => failure.name(),
         }
@@ -164,7 +230,7 @@ impl fmt::Display for Symptom {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Violated(guarantee, _) => write!(f, "violates {guarantee}"),
-            Self::Asserted(_) => write!(f, "violates the {}", self.name()),
+            Self::Asserted(..) => write!(f, "violates the {}", self.name()),
             Self::Unknown(guarantee) => write!(f, "leaves {guarantee} unknown"),
             Self::Failed(_) => f.write_str("fails by itself"),
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use rand::rngs::StdRng;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::name::Name;
 use crate::seed::stream;
@@ -69,6 +69,23 @@ impl Serialize for Endpoint {
             Some(id) => serializer.serialize_u64(id),
             None => serializer.collect_str(self),
         }
+    }
+}
+
+impl<'de> Deserialize<'de> for Endpoint {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(untagged)]
+        enum Written {
+            Id(u64),
+            Name(String),
+        }
+
+        Ok(match Written::deserialize(deserializer)? {
+            Written::Id(id) => Self::Node(id),
+            Written::Name(name) if name == Self::Clients.to_string() => Self::Clients,
+            Written::Name(name) => Self::Service(Name::new(&name)),
+        })
     }
 }
 

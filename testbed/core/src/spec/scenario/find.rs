@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use super::Expectation;
 use super::{Scenario, ScenarioError, ScenarioFile, SystemUnderTest, suite, validate};
 use crate::problem::listed;
 use crate::workload::WorkloadError;
+use crate::workload::limits::PROGRESS;
 
 impl SystemUnderTest {
     /// Reads a scenario file.
@@ -93,6 +95,14 @@ impl Scenario {
         let sut = SystemUnderTest { workload, keep_data_in: None, ..self.sut.clone() };
         let plain = sut.find("no-faults").ok()?.scenario.under(&self.variant);
         Some(Self { cluster: self.cluster.clone(), date: self.date, ..plain })
+    }
+
+    /// The same scenario for a run that may pass however few of its operations succeed.
+    #[must_use]
+    pub fn without_verdict_on_progress(mut self) -> Self {
+        self.workload.stated_min_ok = Some(0);
+        self.expect.entry(self.variant).or_default().insert(PROGRESS, Expectation::Any);
+        self
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hyper::StatusCode;
 use parking_lot::Mutex;
 use rand::RngExt as _;
-use testbed::run::result::Failure;
+use testbed::run::result::{Failure, Kind};
 use testbed::seed::stream;
 use testbed::workload::protocol::{Key, Message};
 use testbed::workload::{Function, Invocation};
@@ -124,7 +124,7 @@ impl Ledger {
             "after a fault, {transcript}, which lacks a valid result; either the data is damaged, \
              or the server reports an error as a success; tell such errors apart with `expect`"
         );
-        Some(Failure::UnclearReply { what })
+        Some(Failure::new(Kind::UnclearReply, what))
     }
 
     pub(super) fn note_success(&self, invocation: &Invocation) {

@@ -6,7 +6,7 @@ use checker::text::{counted, printable, seconds};
 use checker::{NodeEvent, NodeEventKind};
 use serde_json::{Value, json};
 use testbed::cluster::{Cluster, Endpoint};
-use testbed::run::result::{Failure, RunResult};
+use testbed::run::result::{Failure, Kind, RunResult};
 use testbed::units::nanoseconds;
 use tracer::{Loss, LossKind};
 
@@ -103,7 +103,9 @@ impl Report {
 
     /// Adds the failures, the notes and the file [`ARTIFACT`] to the result of the run.
     pub(super) fn complete(self, result: &mut RunResult) {
-        result.failures.extend(self.errors.iter().cloned().map(|why| Failure::FaultFailed { why }));
+        result
+            .failures
+            .extend(self.errors.iter().cloned().map(|why| Failure::new(Kind::FaultFailed, why)));
 
         result.notes.extend(self.lines.iter().take(NOTES_MAX).cloned());
         if self.lines.len() > NOTES_MAX {

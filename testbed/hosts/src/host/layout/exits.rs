@@ -7,6 +7,7 @@ use testbed::cluster::Endpoint;
 use testbed::spec::system::Restart;
 
 use super::Layout;
+use crate::host::process::{Signal, fatal_signal};
 
 /// What the meaning of an exit depends on.
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub(super) struct Exits {
     /// Those of them that are no declared jobs, and have exited only after a fault.
     doubtful: BTreeSet<Endpoint>,
     has_had_fault: bool,
+    /// Whether a host has died of `SIGKILL`.
+    has_seen_sigkill: bool,
     /// The hosts that were asked to stop, and have not been started since.
     stopping: BTreeSet<Endpoint>,
 }
@@ -50,6 +53,7 @@ impl Layout {
 
         let restarts = exits.restarts.get(&host).copied().unwrap_or(0);
         let is_restarted = self.restart(host).applies(status.success(), restarts);
+        exits.has_seen_sigkill |= fatal_signal(status) == Some(Signal::SIGKILL);
         if status.success() {
             exits.failed.remove(&host);
         } else {
@@ -88,6 +92,14 @@ impl Layout {
     /// The hosts that were taken for jobs, but may be workers that a fault has made give up.
     pub(crate) fn doubtful_jobs(&self) -> BTreeSet<Endpoint> {
         self.exits.lock().doubtful.clone()
+    }
+
+    pub(crate) fn has_seen_sigkill(&self) -> bool {
+        self.exits.lock().has_seen_sigkill
+    }
+
+    pub(crate) fn has_had_fault(&self) -> bool {
+        self.exits.lock().has_had_fault
     }
 
     pub(crate) fn note_fault(&self) {

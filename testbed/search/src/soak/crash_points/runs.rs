@@ -17,7 +17,6 @@ use super::steps::Step;
 use crate::draw::episode::{State, Subject};
 use crate::draw::points::{PointFault, PointGenerator};
 use crate::draw::rehearsal;
-use crate::observer::without_verdict_on_progress;
 use crate::pace;
 use crate::planner::Planner;
 use crate::victims;
@@ -64,7 +63,7 @@ pub(super) fn further(
     let mut recoveries = recoveries(short, steps, points);
     let Some(survey) = planner.survey() else { return recoveries };
 
-    let mut calm = without_verdict_on_progress(planner.file.scenario.clone());
+    let mut calm = planner.file.scenario.clone().without_verdict_on_progress();
     calm.title.clone_from(&short.title);
     calm.old_disks = true;
     let possible = State::possible(&Subject::new(&calm, &planner.repertoire, survey, Target::ALL));
@@ -103,7 +102,7 @@ pub(super) fn short(planner: &Planner<'_>, points: &PointGenerator, seed: u64) -
     };
 
     // The first points come before any operation has succeeded.
-    without_verdict_on_progress(base)
+    base.without_verdict_on_progress()
 }
 
 /// The short run that stands in for a scenario with `random`.
