@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Invalid},
     guarantee::Guarantee,
     guarantees::{check_valid, shown_by},
-    history::History,
+    history::{History, Label},
     invariants::{Bank, Counter, Queue, Set},
     limits::Limits,
     linearizable::{Kv, Linearizable, LongestOrder, Mutex, Registers},
@@ -23,6 +23,7 @@ use crate::{
     node_events::NodeEvent,
     outcome,
     transactions::{Consistency, ListAppend, RwRegister},
+    value::Value,
     verdict::Verdict,
 };
 
@@ -36,12 +37,12 @@ pub struct Options {
     pub guarantees: Vec<Guarantee>,
     /// The level of transactions; by default, strict serializability.
     pub consistency: Option<Consistency>,
-    /// Options of the model `set`.
-    pub set: Set,
+    /// Options of the model `set`. Without them, a stale element makes the verdict `unknown`.
+    pub set: Option<Set>,
     /// Options of the model `bank`.
     pub bank: Bank,
-    /// Options of the model `queue`.
-    pub queue: Queue,
+    /// Options of the model `queue`. Without them, a duplicate makes the verdict `unknown`.
+    pub queue: Option<Queue>,
     /// Limits of a search.
     pub limits: Limits,
     /// Where the verdicts are kept as they are reached.
@@ -135,6 +136,13 @@ impl Analysis {
         self.verdicts.iter().any(|named| named.checked.verdict.is_violated())
     }
 
+    /// Replaces each `holds` by `unknown`.
+    fn withdraw(&mut self, reason: &str) {
+        for named in self.verdicts.iter_mut().filter(|named| named.checked.verdict.holds()) {
+            named.checked.verdict = Verdict::unknown(reason);
+        }
+    }
+
     fn add(&mut self, guarantee: &str, checked: CheckResult, options: &Options) {
         let named = NamedVerdict { guarantee: guarantee.to_owned(), checked };
         options.interim.add(&named);
@@ -164,8 +172,41 @@ fn ambiguous(history: &History, one: ModelName, other: ModelName) -> Error {
     in_file(history, format!("the operations fit both {one} and {other}; pass --model"))
 }
 
-/// Chooses the model, and checks the history against it.
+/// Checks the history, and refuses it if the verdict depends on whether an unknown field tells
+/// objects apart.
 fn analyse(
+    history: &History,
+    events: Option<&[NodeEvent]>,
+    options: &Options,
+) -> Result<Analysis, Error> {
+    let labels = &history.source.labels;
+    let silent = &Options { interim: PartialVerdicts::default(), ..options.clone() };
+    let analysis =
+        analyse_inferred(history, events, if labels.is_empty() { options } else { silent })?;
+
+    // Splitting by a mere remark parts reads from their writes, and so breaks most legal histories.
+    // Such a violation counts only if the field is named like a key. The key of a scan is a prefix.
+    let is_suspect = |label: &&Label| {
+        !history.has("scan")
+            && (label.is_like_key || analysis.is_violated() && label.is_used_as_key(history))
+    };
+    for label in labels.iter().filter(is_suspect) {
+        if let Ok(split) = analyse_inferred(&history.split_by(label), events, silent)
+            && split.is_violated() != analysis.is_violated()
+        {
+            let problem = format!(
+                "the verdict depends on whether the unknown field {} tells objects apart; if so, \
+                 make it part of the field key, or else pass --set unknown_fields=ignore",
+                Value::from(&*label.name).brief()
+            );
+            return Err(Invalid { line: label.line as usize, problem }.in_file(history.file()));
+        }
+    }
+    Ok(analysis)
+}
+
+/// Chooses the model, and checks the history against it.
+fn analyse_inferred(
     history: &History,
     events: Option<&[NodeEvent]>,
     options: &Options,
@@ -181,10 +222,17 @@ fn analyse(
 
     // No verdict is certain before both models have been checked.
     let options = &Options { interim: PartialVerdicts::default(), ..options.clone() };
-    let analysis = analyse_as(model, history, events, options)?;
-    if let Ok(other) = analyse_as(rival, history, events, options)
-        && other.is_violated() != analysis.is_violated()
-    {
+    let mut analysis = analyse_as(model, history, events, options)?;
+    let Ok(other) = analyse_as(rival, history, events, options) else { return Ok(analysis) };
+
+    if model == ModelName::PnCounter {
+        if other.words() != ["holds"] && !analysis.is_violated() {
+            analysis.withdraw(
+                "this is shown to hold only if reads may be stale until the end; pass --model \
+                 pn-counter if so, or else --model counter",
+            );
+        }
+    } else if other.is_violated() != analysis.is_violated() {
         return Err(ambiguous(history, model, rival));
     }
     Ok(analysis)
@@ -241,6 +289,18 @@ fn validate(model: ModelName, history: &History, options: &Options) -> Result<()
         return Err(first.unknown_function(&expected).in_file(history.file()));
     }
 
+    // The checks of a broadcast know only one set.
+    if model == ModelName::Broadcast && history.key_ids().count() > 1 {
+        return Err(in_file(history, "the model broadcast has no keys; pass --model set"));
+    }
+
+    let level = options.consistency.unwrap_or_default();
+    if let Some(ignored) = history.source.ignored.get("session")
+        && level.depends_on_sessions()
+    {
+        return Err(ignored.clone().in_file(history.file()));
+    }
+
     if let Some(flag) = options.misfit(model, history) {
         let problem = format!("{flag} does not apply to the model {model} here; remove it");
         return Err(in_file(history, problem));
@@ -295,16 +355,18 @@ fn check_model(
     }
 
     let consistency = options.consistency.unwrap_or_default();
+    let set = options.set.unwrap_or_default();
+    let queue = options.queue.unwrap_or_default();
     let check: Option<&dyn Check> = match model {
         ModelName::Kv if !model.is_of_registers(history) => Some(&Linearizable(Kv::default())),
         ModelName::Register | ModelName::CasRegister | ModelName::Kv | ModelName::LinKv => {
             Some(&Registers)
         }
         ModelName::Mutex => Some(&Linearizable(Mutex)),
-        ModelName::Set => Some(&options.set),
+        ModelName::Set => Some(&set),
         ModelName::Counter => Some(&Counter),
         ModelName::Bank => Some(&options.bank),
-        ModelName::Queue => Some(&options.queue),
+        ModelName::Queue => Some(&queue),
         ModelName::ListAppend => Some(&ListAppend(consistency)),
         ModelName::RwRegister => Some(&RwRegister(consistency)),
         ModelName::Echo
@@ -324,7 +386,8 @@ fn check_model(
 
     for check in check.into_iter().chain(promises) {
         options.limits.progress.set(format!("checking {}", check.name()));
-        let checked = check.check_within(history, &options.limits)?;
+        let mut checked = check.check_within(history, &options.limits)?;
+        doubts::withdraw_if_lenient(&mut checked, model, options);
         analysis.add(check.name(), checked, options);
     }
     Ok(())
@@ -369,7 +432,7 @@ fn check_guarantees(
     // Another tool may use the names of our optional fields for something else. That is an error
     // only if the user asks for a check that needs them.
     let needs_fields = |guarantee: &Guarantee| *guarantee != Guarantee::Linearizable;
-    if let Some(ignored) = &history.source.ignored
+    if let Some((_, ignored)) = history.source.ignored.first()
         && (events.is_some() || options.guarantees.iter().any(needs_fields))
     {
         return Err(ignored.clone());
@@ -434,8 +497,15 @@ impl Options {
             ("--check", !self.guarantees.iter().all(can_check)),
             ("--set initial", !has_registers && !history.reading().initial.is_null()),
             ("--consistency", !is_transactional && self.consistency.is_some()),
-            ("--set forbid_stale", model != ModelName::Set && self.set.forbids_stale),
-            ("--set forbid_duplicates", model != ModelName::Queue && self.queue.forbids_duplicates),
+            (
+                "--set forbid_stale",
+                model != ModelName::Set && self.set.is_some_and(|set| set.forbids_stale),
+            ),
+            (
+                "--set forbid_duplicates",
+                model != ModelName::Queue
+                    && self.queue.is_some_and(|queue| queue.forbids_duplicates),
+            ),
             ("--set total", model != ModelName::Bank && self.bank.total.is_some()),
             ("--set allow_negative", model != ModelName::Bank && self.bank.allows_negative),
         ];

@@ -1,7 +1,10 @@
 //! The interface of a check.
 
+pub(crate) mod certainty;
+
 use serde::Serialize;
 
+use self::certainty::SecondOpinion;
 use crate::{
     error::Invalid,
     history::History,
@@ -67,13 +70,19 @@ pub trait Check {
     }
 
     /// Checks a history, and returns all findings. Without a completed operation nothing holds: the
-    /// verdict is `unknown`.
+    /// verdict is `unknown`. So it is if it depends on what was only assumed in reading a file.
     ///
     /// # Errors
     /// As [`Self::examine`].
     fn check_within(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let checked = self.examine(history, limits)?;
-        Ok(history.overrule(&checked.verdict).map_or(checked, CheckResult::from))
+        let checked = history.overrule(&checked.verdict).map_or(checked, CheckResult::from);
+
+        let again = |other: &History| {
+            let checked = self.examine(other, limits);
+            vec![checked.unwrap_or_else(|invalid| Verdict::unknown(invalid.to_string()).into())]
+        };
+        Ok(SecondOpinion::new(history, &again).confirm(0, checked))
     }
 }
 

@@ -79,8 +79,38 @@ pub(crate) enum Problem {
     Syntax { format: &'static str, detail: String },
     #[error("the file ends inside its list of events; record the run again, or close the list")]
     Unclosed,
-    #[error("this is not UTF-8 text; pass the history itself, not an archive or a binary file")]
+    #[error(
+        "this is not UTF-8 text; if it is in Latin-1 or another encoding, save it as UTF-8, and if \
+         it is an archive, unpack it"
+    )]
     NotText,
+    #[error(
+        "this looks like CSV, which is not a format of histories; write each row as one JSON \
+         object with the fields process, type, f and value"
+    )]
+    Csv,
+    #[error(
+        "the field {name} is unknown, but seems to stand for {meant}; rename it, or pass --set \
+         unknown_fields=ignore"
+    )]
+    UnknownField { name: String, meant: &'static str },
+    #[error(
+        "the field time is missing, so this event cannot be ordered by time; give every event a \
+         time, or pass --set order=lines if the lines are in real-time order"
+    )]
+    Untimed,
+    #[error(
+        "the field time is so much greater than on line {since} that the two seem to have \
+         different units; use one unit, or pass --set order=lines if the lines are in real-time \
+         order"
+    )]
+    MixedUnits { since: usize },
+    #[error(
+        "the time of process {process} is earlier than on line {since}; give each client its own \
+         process number and a monotonic clock, or pass --set order=lines if the lines are in \
+         real-time order"
+    )]
+    TimeFalls { process: u64, since: usize },
     #[error("the field {field} is {found}; expected {expected}")]
     Expected { field: &'static str, found: String, expected: String },
     #[error(
@@ -110,14 +140,14 @@ pub(crate) enum Problem {
     Reused { process: u64, since: usize },
     #[error(
         "the index {index} does not come after {previous} of an earlier line; write the events in \
-         global order"
+         global order, or remove the field index to have them ordered by time"
     )]
     IndexNotIncreasing { index: u64, previous: u64 },
     #[error(
-        "this operation of process {process} ends at {completed} ns, before its invocation on line \
-         {since} at {invoked} ns; correct the field time"
+        "this operation of process {process} ends before its invocation on line {since}; correct \
+         the field time"
     )]
-    NegativeInterval { process: u64, invoked: u64, completed: u64, since: usize },
+    NegativeInterval { process: u64, since: usize },
     #[error("the offset 0 is invalid, since a log begins with offset 1; correct the offset")]
     OffsetZero,
     #[error("an event \"{kind}\" needs a node; set the field node")]

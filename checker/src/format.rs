@@ -8,6 +8,8 @@ mod json;
 mod log;
 mod plume;
 mod record;
+mod time;
+mod unknown;
 
 use std::{
     fs::File,
@@ -16,11 +18,12 @@ use std::{
 };
 
 use clap::ValueEnum;
+use encoding_rs_io::DecodeReaderBytesBuilder;
 
-use self::record::Record;
+use self::record::{Interpreter, Record};
 use crate::{
     error::{Error, Problem},
-    history::{Builder, FailedCas, History, NilRead, Reading, Source},
+    history::{Assumed, FailedCas, History, NilRead, Order, Reading, Source, Timing},
     map::Set,
     value::Value,
 };
@@ -28,8 +31,8 @@ use crate::{
 /// Size of the buffer of a file. The format is recognised by one buffer of content.
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// The byte order mark that some editors put at the start of a file.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// Where files with a byte order mark were joined, all but the first mark are part of the text.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,6 +184,11 @@ impl<'t> Places<'t> {
 /// Receives each event of a file, or the reason why it is unreadable. Returns whether to continue.
 type Sink<'s> = dyn FnMut(Place, Result<&mut Record<'_>, Problem>) -> bool + 's;
 
+/// The content as UTF-8 without a byte order mark. With such a mark, it may also be UTF-16.
+pub(crate) fn as_utf8(content: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(content)
+}
+
 /// A file whose format is known.
 struct Input<R> {
     format: Format,
@@ -191,9 +199,6 @@ impl<R: Read> Input<R> {
     fn new(mut content: R) -> io::Result<Self> {
         let mut start = Vec::new();
         content.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut start)?;
-        if start.starts_with(BYTE_ORDER_MARK) {
-            start.drain(..BYTE_ORDER_MARK.len());
-        }
 
         // The content may be a pipe, which cannot be rewound, so its start is put back in front.
         let format = Format::detect(&start);
@@ -257,6 +262,7 @@ fn read_lines(
                 Some(text) => Ok(&text[start..end]),
                 None => decode(&bytes[start..end]),
             };
+            let text = text.map(|text| text.trim_start_matches(BYTE_ORDER_MARK));
             line += 1;
             start = end;
 
@@ -332,17 +338,16 @@ impl History {
         reading: &Reading,
         on_invalid: OnInvalid,
     ) -> Result<(Self, Option<Error>), Error> {
-        let input = Input::new(content).map_err(unreadable(file))?;
+        let input = Input::new(as_utf8(content)).map_err(unreadable(file))?;
         let format = input.format;
-        let mut source =
+        let source =
             Source { file: file.to_owned(), format: Some(format.name()), ..Source::default() };
 
-        let mut builder = Builder::default();
+        let mut interpreter = Interpreter::new(source, reading);
         let mut error = None;
         let mut add = |place: Place, record: Result<&mut Record<'_>, Problem>| {
-            source.unterminated = place.may_be_cut.then_some(place.line);
-            let added =
-                record.and_then(|record| record.add_to(&mut builder, place.line, &mut source));
+            interpreter.source.unterminated = place.may_be_cut.then_some(place.line);
+            let added = record.and_then(|record| interpreter.add(record, place.line));
             if let Err(problem) = &added {
                 error.get_or_insert_with(|| place.error(file, problem));
             }
@@ -350,27 +355,41 @@ impl History {
         };
         let initial = input.read(&mut add).map_err(unreadable(file))?;
 
+        let assumed = Assumed {
+            nil_read: reading.nil_read.is_none() && format.nil_read() == NilRead::Any,
+            failed_cas: reading.failed_cas.is_none()
+                && format.failed_cas() == FailedCas::DidNotHappen,
+            ties: false,
+        };
         let reading = Reading {
             nil_read: reading.nil_read.or(Some(format.nil_read())),
             failed_cas: reading.failed_cas.or(Some(format.failed_cas())),
             initial: if reading.initial.is_null() { initial } else { reading.initial.clone() },
             ..reading.clone()
         };
-        let (history, invalid) = Self::build(builder, source, reading);
+
+        let (builder, source, timing) = interpreter.finish();
+        let timing = timing.map(|timing| Timing { may_lag: format == Format::Edn, ..timing });
+        let (history, invalid) = Self::build(builder, source, reading, assumed, timing.as_ref());
         Ok((history, error.or(invalid.map(|invalid| invalid.in_file(file)))))
     }
 }
 
 /// Converts a history to another format, keeping all fields and the nemesis's events.
 ///
-/// Returns the new file, and the [`Reading`] under which it means the same as the original. In that
-/// reading, only the fields that affect this history and differ from the new format's defaults are
-/// set.
+/// Returns the new file, and the [`Reading`] under which it means the same as the original does
+/// under `reading`. In the new reading, only the fields that affect this history and differ from
+/// the new format's defaults are set.
 ///
 /// # Errors
 /// The same as [`History::read`], and if the new format cannot distinguish two of the values.
-pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, Reading), Error> {
-    let history = History::parse(content, file, &Reading::default())?;
+pub fn convert(
+    content: &[u8],
+    file: &str,
+    output: Output,
+    reading: &Reading,
+) -> Result<(Vec<u8>, Reading), Error> {
+    let history = History::parse(content, file, reading)?;
 
     // The file is read a second time, because a history does not keep unknown fields.
     let mut converted = Vec::new();
@@ -382,20 +401,27 @@ pub fn convert(content: &[u8], file: &str, output: Output) -> Result<(Vec<u8>, R
         };
         writeln!(converted, "{line}").is_ok()
     };
-    Input::new(content).and_then(|input| input.read(&mut write)).map_err(unreadable(file))?;
+    Input::new(as_utf8(content))
+        .and_then(|input| input.read(&mut write))
+        .map_err(unreadable(file))?;
 
-    let again = History::parse(&*converted, file, &Reading::default()).ok();
-    if again.is_none_or(|again| different_values(&again) != different_values(&history)) {
+    let again = History::parse(&*converted, file, reading).ok();
+    let Some(again) = again.filter(|again| different_values(again) == different_values(&history))
+    else {
         let problem = "distinct values, such as :a and \"a\", would become equal in the \
                        conversion; check the file without converting it";
         return Err(Error::File { file: file.to_owned(), problem: problem.to_owned() });
-    }
+    };
 
     let format = match output {
         Output::Jsonl => Format::JsonLines,
         Output::Edn => Format::Edn,
     };
-    Ok((converted, equivalent_reading(&history, format)))
+    let mut equivalent = equivalent_reading(&history, format);
+    if history.source.is_sorted != again.source.is_sorted {
+        equivalent.order = Some(if history.source.is_sorted { Order::Time } else { Order::Lines });
+    }
+    Ok((converted, equivalent))
 }
 
 /// The reading under which a history keeps its meaning in another format.

@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 
 use crate::{
     accepted_loss,
+    check::certainty::SecondOpinion,
     guarantee::Guarantee,
     history::{History, Operation},
     limits::Limits,
@@ -46,6 +47,29 @@ pub fn check_all(
 /// As [`check_all`], for a history that is known to be one of registers. Each verdict is
 /// passed to `on_verdict` as soon as it is reached.
 pub(crate) fn check_valid(
+    history: &History,
+    events: &[NodeEvent],
+    guarantees: &[Guarantee],
+    limits: &Limits,
+    on_verdict: &mut dyn FnMut(Guarantee, Verdict),
+) {
+    let again = |other: &History| {
+        let mut results = Vec::new();
+        let mut add = |_, verdict: Verdict| results.push(verdict.into());
+        check_as_read(other, events, guarantees, limits, &mut add);
+        results
+    };
+    let second_opinion = SecondOpinion::new(history, &again);
+
+    let mut index = 0;
+    check_as_read(history, events, guarantees, limits, &mut |guarantee, verdict| {
+        on_verdict(guarantee, second_opinion.confirm(index, verdict.into()).verdict);
+        index += 1;
+    });
+}
+
+/// As [`check_valid`], but trusts all that was assumed in reading the history.
+fn check_as_read(
     recorded: &History,
     events: &[NodeEvent],
     guarantees: &[Guarantee],

@@ -5,11 +5,14 @@
 //! open forever, so the process is never reused; the client continues as a new process in the same
 //! session.
 
+mod assumptions;
 mod builder;
 mod event;
 mod keys;
+mod labels;
 mod maelstrom;
 mod operation;
+mod order;
 mod reading;
 mod recorder;
 mod registers;
@@ -19,21 +22,24 @@ use std::sync::Arc;
 
 use self::keys::Independent;
 pub(crate) use self::{
+    assumptions::{Assumed, Leniency},
     builder::{Builder, ClientEvent, KeyTable, Name},
+    labels::Label,
     operation::{
         Details, KeyId, NEVER, Session, ValueId, invalid, sort_by_completion, sort_by_invocation,
         sort_by_value,
     },
+    order::Timing,
 };
 pub use self::{
     event::{Event, EventKind, KEY_DOES_NOT_EXIST, Level, PRECONDITION_FAILED, Refusal, Version},
     operation::{Access, Mark, Operation, Position},
-    reading::{FailedCas, Keys, NilRead, Reading},
+    reading::{FailedCas, Keys, NilRead, Order, Reading, UnknownFields},
     recorder::{Call, Recorder},
 };
 use crate::{
     error::{Error, Invalid},
-    map::Set,
+    map::{Map, Set},
     text::{key_name, shortened},
     value::Value,
 };
@@ -67,6 +73,7 @@ pub struct History {
     keys: Arc<[Key]>,
     /// `keys` is `None` only if the history is ambiguous; it is then not split.
     reading: Reading,
+    assumed: Assumed,
     pub(crate) source: Arc<Source>,
 }
 
@@ -88,10 +95,12 @@ pub(crate) struct Source {
     pub(crate) nemesis: Vec<Nemesis>,
     /// The names of the operations, in the order of their first use.
     pub(crate) functions: Set<Arc<str>>,
-    /// The first field of the guarantees that has a wrong type, and so was ignored.
-    pub(crate) ignored: Option<Invalid>,
-    /// The first line whose operation, by its times, ended before an earlier line's began.
-    pub(crate) disorder: Option<u32>,
+    /// The optional fields that had a wrong type and so were ignored, each with its first case.
+    pub(crate) ignored: Map<&'static str, Invalid>,
+    /// The unknown fields that may tell objects apart.
+    pub(crate) labels: Vec<Label>,
+    /// Whether the events are in the order of their times, and not of their lines.
+    pub(crate) is_sorted: bool,
     /// Whether the final operations are marked in Jepsen's way, and so not by the test bed.
     pub(crate) has_jepsen_finals: bool,
     /// The last line, if nothing shows that it is complete.
@@ -131,8 +140,17 @@ impl History {
         builder: Builder,
         source: Source,
         reading: Reading,
+        assumed: Assumed,
+        timing: Option<&Timing>,
     ) -> (Self, Option<Invalid>) {
-        let mut history = Self::new(builder, source, reading);
+        let mut history = Self { assumed, ..Self::new(builder, source, reading) };
+
+        let ordered = history.order(timing);
+        if ordered == Ok(true) {
+            let source = Arc::make_mut(&mut history.source);
+            source.is_sorted = true;
+            source.nemesis.sort_by_key(|nemesis| nemesis.mark.time);
+        }
 
         // The field `key` takes precedence over keys in the values.
         let has_keys = history.keys.iter().any(|key| !key.value.is_null());
@@ -153,14 +171,13 @@ impl History {
         };
 
         history.index();
-        (history, error)
+        (history, ordered.err().or(error))
     }
 
     fn new(builder: Builder, source: Source, reading: Reading) -> Self {
         let source = Source {
             nemesis: builder.nemesis,
             functions: builder.functions,
-            disorder: builder.disorder,
             is_indexed: !builder.is_unindexed,
             has_invocations: builder.uninvoked.is_none(),
             end: builder.last_time,
@@ -173,6 +190,7 @@ impl History {
             by_key: Vec::new(),
             keys,
             reading,
+            assumed: Assumed::default(),
             source: source.into(),
         }
     }
@@ -219,6 +237,7 @@ impl History {
             operations,
             keys: self.keys.clone(),
             reading: self.reading.clone(),
+            assumed: self.assumed,
             source: self.source.clone(),
         }
     }
@@ -267,7 +286,7 @@ impl History {
 
     /// Whether the times of the events agree with their order.
     pub fn has_ordered_times(&self) -> bool {
-        self.source.disorder.is_none()
+        self.disorder().reversal.is_none()
     }
 
     /// Name of the format of the history's file.

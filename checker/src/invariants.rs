@@ -1,7 +1,7 @@
 //! Invariant checks modelled on Jepsen's: a [`Set`], a [`Counter`], a [`Bank`] and a [`Queue`].
 //!
-//! Each key of a history is a separate object. The checks need no search and take roughly linear
-//! time. They are weaker than linearizability: each read must be possible on its own, but the reads
+//! Each key of a history is a separate object. A counter must be linearizable. The other checks
+//! are weaker, and take roughly linear time: each read must be possible on its own, but the reads
 //! need not agree on one order.
 
 mod bank;

@@ -30,6 +30,7 @@ use crate::{
     error::Invalid,
     history::{History, KeyId, Position},
     limits::Limits,
+    verdict::Verdict,
 };
 
 /// Budget of the search for the longest order, in steps.
@@ -57,6 +58,17 @@ impl<M: Model> Linearizable<M> {
         Ok(Problem::new(key, model, calls))
     }
 
+    /// Checks only these keys.
+    pub(crate) fn check_keys(
+        &self,
+        history: &History,
+        keys: impl IntoIterator<Item = KeyId>,
+        limits: &Limits,
+    ) -> Result<Verdict, Invalid> {
+        let problems = keys.into_iter().map(|key| self.problem(history, key));
+        Ok(keys::decide(history, problems.collect::<Result<_, _>>()?, limits))
+    }
+
     pub(crate) fn longest_order(&self, history: &History, key: KeyId) -> Option<LongestOrder> {
         LongestOrder::of(&self.problem(history, key).ok()?)
     }
@@ -68,9 +80,7 @@ impl<M: Model> Check for Linearizable<M> {
     }
 
     fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
-        let problems =
-            history.key_ids().map(|key| self.problem(history, key)).collect::<Result<_, _>>()?;
-        Ok(keys::decide(history, problems, limits).into())
+        Ok(self.check_keys(history, history.key_ids(), limits)?.into())
     }
 }
 

@@ -46,7 +46,7 @@ pub enum Promise {
     NoInventedElement,
     /// `g-counter` and `pn-counter`: each final read is the sum of the adds.
     FinalCount,
-    /// `g-counter` and `pn-counter`, strict: each read is within the range of the adds until then.
+    /// `g-counter` and `pn-counter`, strict: each read is the sum of some of the adds until then.
     PossibleCounts,
     /// `lin-kv`, strict: the history is linearizable together with what its errors claim.
     TruthfulErrors,

@@ -28,6 +28,7 @@ mod transition;
 
 use std::{
     fs,
+    io::Read as _,
     path::{Path, PathBuf},
 };
 
@@ -38,6 +39,7 @@ use self::impossible::Validator;
 pub use self::transition::{Configuration, ShardEvent, Slots, Transition};
 use crate::{
     error::{Error, Problem},
+    format::as_utf8,
     limits::LINK_GRACE_NS,
 };
 
@@ -244,9 +246,13 @@ pub fn read(path: &Path) -> Result<Vec<NodeEvent>, Error> {
 /// # Errors
 /// At the first event that is invalid or impossible.
 pub fn parse(bytes: &[u8], file: &str) -> Result<Vec<NodeEvent>, Error> {
+    let mut utf8 = Vec::with_capacity(bytes.len());
+    let unreadable = |reason| Error::Unreadable { path: file.into(), reason };
+    as_utf8(bytes).read_to_end(&mut utf8).map_err(unreadable)?;
+
     let mut events: Vec<NodeEvent> = Vec::new();
     let mut validator = Validator::default();
-    for (line, text) in (1..).zip(bytes.split_inclusive(|&byte| byte == b'\n')) {
+    for (line, text) in (1..).zip(utf8.split_inclusive(|&byte| byte == b'\n')) {
         if text.trim_ascii().is_empty() {
             continue;
         }

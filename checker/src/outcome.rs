@@ -28,7 +28,8 @@ mod transactions;
 pub use self::leaders::one_leader_per_term;
 use self::losses::Scope;
 use crate::{
-    accepted_loss, error::Invalid, history::History, node_events::NodeEvent, verdict::Verdict,
+    accepted_loss, check::certainty::SecondOpinion, error::Invalid, history::History,
+    node_events::NodeEvent, verdict::Verdict,
 };
 
 /// The kind of data that a workload stores.
@@ -60,6 +61,15 @@ pub fn no_lost_write(
     history: &History,
     events: &[NodeEvent],
 ) -> Result<Verdict, Invalid> {
+    let again = |other: &History| {
+        let verdict = find_loss(data, other, events);
+        vec![verdict.unwrap_or_else(|invalid| Verdict::unknown(invalid.to_string())).into()]
+    };
+    let verdict = find_loss(data, history, events)?;
+    Ok(SecondOpinion::new(history, &again).confirm(0, verdict.into()).verdict)
+}
+
+fn find_loss(data: Data, history: &History, events: &[NodeEvent]) -> Result<Verdict, Invalid> {
     let verdict = match data {
         Data::Registers => of_registers(history, events)?,
         Data::Set => elements::of_set(history)?.verdict(events),

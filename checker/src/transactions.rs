@@ -12,8 +12,9 @@
 //! reads are unknown.
 //!
 //! The first stages take linear time, and name the anomalies that they find. For `read-uncommitted`
-//! and `read-committed` they are complete. If they find nothing that a stronger level forbids,
-//! `visibility.rs` decides `read-atomic` and `causal`, and `order.rs` all others.
+//! and `read-committed`, with their strong variants, they are complete. If they find nothing that a
+//! stronger level forbids, `visibility.rs` decides the levels up to `causal`, and `order.rs` all
+//! others.
 
 mod analysis;
 mod anomaly;
@@ -21,6 +22,7 @@ mod cycles;
 mod explanation;
 mod flow;
 mod graph;
+mod level;
 mod list_append;
 mod order;
 mod rw_register;
@@ -32,12 +34,13 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum;
 
-pub use self::anomaly::Consistency;
+pub use self::level::{Consistency, LevelParser};
 use self::{
     analysis::Analysis,
-    anomaly::{Cycle, Kind},
+    anomaly::{Cycle, Kind, Order},
     flow::Flow,
     graph::Graph,
+    level::Isolation,
     order::{Outcome, Rules},
     transaction::Datatype,
     undecided::UnknownReason,
@@ -157,14 +160,25 @@ fn prove(
     level: Consistency,
     limits: &Limits,
 ) -> Result<Option<(Kind, Evidence)>, UnknownReason> {
-    let (order, mildest) = level.cycles();
-    match level {
-        Consistency::ReadUncommitted | Consistency::ReadCommitted => return Ok(None),
-        Consistency::ReadAtomic | Consistency::Causal => {
-            return prove_visibility(analysis, level, limits);
+    let (isolation, order) = level.definition();
+    let mildest = match isolation {
+        Isolation::Uncommitted | Isolation::Committed => return Ok(None),
+        Isolation::MonotonicView => {
+            return prove_visibility(analysis, &[(Kind::Vanished, Scope::Earlier)], order, limits);
         }
-        _ => {}
-    }
+        Isolation::Atomic | Isolation::Causal => {
+            // The milder level comes first, so that a violation of both gets the name of the worse
+            // anomaly.
+            let mut scopes = vec![
+                (Kind::FracturedRead(order), Scope::Direct),
+                (Kind::Causality(order), Scope::Causal),
+            ];
+            scopes.retain(|(kind, _)| level.forbids(*kind));
+            return prove_visibility(analysis, &scopes, order, limits);
+        }
+        Isolation::Snapshot => Cycle::GNonadjacent,
+        Isolation::Serial => Cycle::G2,
+    };
 
     let rules = Rules { has_snapshots: mildest < Cycle::G2, order };
     match order::check(analysis, rules, limits)? {
@@ -190,19 +204,16 @@ fn prove(
     }
 }
 
-/// Decides `read-atomic` or `causal`.
+/// Finds the first of these anomalies, each of which is a missed write within its scope.
 fn prove_visibility(
     analysis: &Analysis<'_>,
-    level: Consistency,
+    scopes: &[(Kind, Scope)],
+    order: Order,
     limits: &Limits,
 ) -> Result<Option<(Kind, Evidence)>, UnknownReason> {
     let flow = Flow::new(analysis);
-
-    // The milder level comes first, so that a violation of both gets the name of the worse anomaly.
-    for (kind, scope) in [(Kind::FracturedRead, Scope::Direct), (Kind::Causality, Scope::Causal)] {
-        if level.forbids(kind)
-            && let Some(violation) = visibility::check(analysis, &flow, scope, limits)?
-        {
+    for &(kind, scope) in scopes {
+        if let Some(violation) = visibility::check(analysis, &flow, scope, order, limits)? {
             return Ok(Some((kind, explanation::of_visibility(analysis, violation))));
         }
     }

@@ -190,7 +190,7 @@ impl History {
             Witness::Operation {
                 invoke: Box::new(invoke),
                 completion: completion.map(Box::new),
-                position: operation.invoked,
+                position: operation.invocation.position,
                 lines: (operation.invocation.line, last.line),
             }
         };

@@ -1,8 +1,9 @@
-//! Reasons to doubt a verdict: the history has observed nothing, or its times contradict its order.
+//! Reasons to doubt a verdict: the history has observed nothing, or a default was lenient.
 
-use super::ModelName;
+use super::{ModelName, Options};
 use crate::{
-    history::{Access, FailedCas, History, NEVER, Operation},
+    check::{CheckResult, certainty::depends_on},
+    history::{Access, FailedCas, History, Leniency, Operation},
     value::Value,
 };
 
@@ -73,36 +74,30 @@ fn observes_register(history: &History, model: ModelName, operation: &Operation)
     }
 }
 
-/// The first line that, by its time, comes before the completion on an earlier line.
-///
-/// This is what a client writes that logs both events of an operation when it completes. The lines
-/// then order operations that have overlapped, so a legal history may look violated.
-pub(super) fn late_invocation(history: &History) -> Option<u32> {
-    if !history.source.has_invocations {
-        return None;
+const STALE: Leniency = Leniency {
+    premise: "a read may be stale",
+    setting: "forbid_stale",
+    lenient: "false",
+    strict: "true",
+};
+
+const DUPLICATES: Leniency = Leniency {
+    premise: "an element may be delivered twice",
+    setting: "forbid_duplicates",
+    lenient: "false",
+    strict: "true",
+};
+
+/// Withdraws the `holds` of a set or a queue that allows an anomaly only by default.
+pub(super) fn withdraw_if_lenient(checked: &mut CheckResult, model: ModelName, options: &Options) {
+    let leniency = match model {
+        ModelName::Set if options.set.is_none() => STALE,
+        ModelName::Queue if options.queue.is_none() => DUPLICATES,
+        _ => return,
+    };
+
+    if checked.verdict.holds() && !checked.anomalies.is_empty() {
+        checked.verdict = depends_on(&[leniency]);
+        checked.notes.clear();
     }
-
-    let operations = history.operations();
-    let mut completions: Vec<_> = operations
-        .iter()
-        .filter(|operation| operation.completed != NEVER)
-        .filter_map(|operation| Some((operation.completed, operation.completion?.time)))
-        .collect();
-    completions.sort_unstable();
-
-    let mut completions = completions.into_iter().peekable();
-    let mut latest_end = 0;
-    for operation in operations {
-        while let Some((_, end)) = completions.next_if(|(at, _)| *at < operation.invoked) {
-            latest_end = latest_end.max(end);
-        }
-
-        // The time 0 stands for none, unless the completion has one.
-        let has_time = operation.invocation.time > 0
-            || operation.completion.is_some_and(|completion| completion.time > 0);
-        if has_time && operation.invocation.time < latest_end {
-            return Some(operation.invocation.line);
-        }
-    }
-    None
 }

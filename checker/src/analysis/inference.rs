@@ -61,6 +61,7 @@ pub(super) fn rival(history: &History, inferred: ModelName) -> Option<ModelName>
     let rival = match inferred {
         ModelName::Set => ModelName::Broadcast,
         ModelName::Counter => ModelName::PnCounter,
+        ModelName::PnCounter if history.source.has_jepsen_finals => ModelName::Counter,
         _ => return None,
     };
     if history.has_final_field() {

@@ -1,6 +1,6 @@
 //! Tells the user how a history was read, since the verdicts depend on that.
 
-use super::{ModelName, doubts};
+use super::ModelName;
 use crate::{
     history::{FailedCas, History, Keys, NilRead},
     text::counted,
@@ -26,9 +26,8 @@ pub(super) fn describe(history: &History, model: ModelName) -> Vec<String> {
     }
 
     if is_register {
-        if let Some(ignored) = &history.source.ignored {
-            lines.push(format!("a field is ignored: {ignored}"));
-        }
+        let ignored = history.source.ignored.values();
+        lines.extend(ignored.map(|ignored| format!("a field is ignored: {ignored}")));
         lines.extend(weak_reads(history));
     }
 
@@ -37,10 +36,12 @@ pub(super) fn describe(history: &History, model: ModelName) -> Vec<String> {
             "line {line} does not end with a newline, so its value may be truncated"
         ));
     }
-    if let Some(line) = history.source.disorder.or_else(|| doubts::late_invocation(history)) {
+    if history.source.is_sorted {
+        lines.push("events are ordered by their times, not by line; see --set order".to_owned());
+    } else if let Some(line) = history.disorder().overlap {
         lines.push(format!(
             "events are ordered by line, but their times contradict that order at line {line}; if \
-             the times are right, sort the events by time"
+             the times are right, pass --set order=time"
         ));
     }
     lines

@@ -8,7 +8,7 @@ use clojure_reader::{
     error::{Code, Error},
 };
 
-use super::{Fatal, Place, Places, Sink, record::Record};
+use super::{BYTE_ORDER_MARK, Fatal, Place, Places, Sink, record::Record};
 use crate::{error::Problem, history::Name, value::Value};
 
 /// Maximum depth of a value, as for JSON.
@@ -98,7 +98,8 @@ fn problem(error: &Error) -> Problem {
 /// Skips white space, commas, comments and discarded values.
 fn skip_blank(mut text: &str) -> &str {
     loop {
-        text = text.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
+        text = text
+            .trim_start_matches(|c: char| c.is_whitespace() || c == ',' || c == BYTE_ORDER_MARK);
         if text.starts_with(';') {
             text = text.split_once('\n').map_or("", |(_, rest)| rest);
         } else if let Some(Ok((_, rest))) = text.strip_prefix("#_").map(edn::read) {
@@ -205,6 +206,9 @@ fn record<'a>(mut event: &'a Edn<'_>) -> Result<Record<'a>, Problem> {
                 other => record.others.push((other.to_owned(), value(field, 0)?)),
             },
             Edn::Str(key) if key == "type" => return Err(syntax("a field is named as in JSON")),
+            Edn::Str(_) | Edn::Symbol(_) => {
+                record.others.push((value(key, 0)?.name(), value(field, 0)?));
+            }
             _ => {}
         }
     }

@@ -14,8 +14,16 @@ pub(super) fn line<'a>(text: &'a str, record: &mut Record<'a>) -> Result<(), Pro
     match parser.deserialize_map(RecordVisitor(record)).and_then(|()| parser.end()) {
         Ok(()) => Ok(()),
         Err(error) if error.is_eof() && !text.ends_with('\n') => Err(Problem::Cut),
+        // UTF-16 without a byte order mark is valid UTF-8, with many zero bytes.
+        Err(_) if text.contains('\0') => Err(Problem::NotText),
+        Err(_) if is_row(text) => Err(Problem::Csv),
         Err(error) => Err(Problem::of_json(&error)),
     }
+}
+
+/// Whether a line has at least three columns, and is no object.
+fn is_row(text: &str) -> bool {
+    !text.contains(['{', '}']) && !text.contains("\":") && text.split([',', ';', '\t']).count() >= 3
 }
 
 /// Passes on the events of an array, until it ends or the sink has had enough.

@@ -126,9 +126,14 @@ fn record(columns: Columns<'_>) -> Result<Record<'_>, Problem> {
         _ => first_value(rest)?,
     };
 
-    let error = Some(error.trim()).filter(|error| !error.is_empty());
+    // Jepsen prints the error of any event after a tab. Other text after an argument or a result
+    // may be a part of it.
+    let error = error.trim_ascii_start();
+    let is_column = rest[..rest.len() - error.len()].ends_with('\t') || error.starts_with(':');
+
+    let error = Some(error).filter(|error| !error.is_empty());
     match (error, kind) {
-        (Some(_), "invoke" | "ok") => return Err(syntax("text after the value")),
+        (Some(_), "invoke" | "ok") if !is_column => return Err(syntax("text after the value")),
         // A cas that fails with a reason has not found another value.
         (Some(reason), "fail") if f == "cas" => value = reason.into(),
         _ => {}

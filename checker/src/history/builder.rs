@@ -112,8 +112,8 @@ impl<'a> ClientEvent<'a> {
 enum ProcessState {
     /// It may invoke an operation.
     Idle,
-    /// It has an operation in flight. `ended_start` is that of the builder when it began.
-    Open { operation: usize, ended_start: u64 },
+    /// It has an operation in flight.
+    Open { operation: usize },
     /// Its operation ended in `info` on this line, so it may have no more events.
     Retired { line: usize },
 }
@@ -135,21 +135,40 @@ pub(crate) struct Builder {
     pub(super) is_unindexed: bool,
     /// The first transaction of a history that has completions only.
     pub(super) uninvoked: Option<OrphanCompletion>,
-    /// Time of the last event of a client, in nanoseconds.
+    /// The latest time of an event of a client, in nanoseconds.
     pub(super) last_time: u64,
-    /// The first line whose operation, by its times, ended before an earlier line's began.
-    pub(super) disorder: Option<u32>,
     pub(super) functions: Set<Arc<str>>,
     processes: Map<u64, ProcessState>,
     sharing: Sharing,
     index_max: Option<u64>,
     /// Number of events so far.
     events: Position,
-    /// The latest start of the operations that have ended, in nanoseconds.
-    ended_start: u64,
 }
 
 impl Builder {
+    /// The position that the next event gets.
+    pub(crate) fn next_position(&self) -> Position {
+        self.events
+    }
+
+    /// The number that the next operation gets.
+    pub(crate) fn next_number(&self) -> usize {
+        self.operations.len()
+    }
+
+    /// Replaces the time of each event.
+    pub(crate) fn retime(&mut self, time_of: impl Fn(Mark) -> u64) {
+        for nemesis in &mut self.nemesis {
+            nemesis.mark.time = time_of(nemesis.mark);
+        }
+        for Operation { invocation, completion, .. } in &mut self.operations {
+            for mark in [invocation].into_iter().chain(completion) {
+                mark.time = time_of(*mark);
+                self.last_time = self.last_time.max(mark.time);
+            }
+        }
+    }
+
     pub(crate) fn push_nemesis(&mut self, mut nemesis: Nemesis) {
         nemesis.mark.position = self.events;
         self.events += 1;
@@ -176,21 +195,17 @@ impl Builder {
                 if let Some(OrphanCompletion { line: since, process }) = self.uninvoked {
                     return Err(Problem::Uninvoked { process, since });
                 }
-                ProcessState::Open { operation: self.invoke(event), ended_start: self.ended_start }
+                ProcessState::Open { operation: self.invoke(event) }
             }
-            (EventKind::Invoke, ProcessState::Open { operation, .. }) => {
+            (EventKind::Invoke, ProcessState::Open { operation }) => {
                 let since = self.operations[operation].invocation.line as usize;
                 return Err(Problem::StillOpen { process, since });
             }
             (EventKind::Invoke, ProcessState::Retired { line: since }) => {
                 return Err(Problem::Reused { process, since });
             }
-            (kind, ProcessState::Open { operation, ended_start }) => {
+            (kind, ProcessState::Open { operation }) => {
                 self.complete(operation, event)?;
-                // The time 0 stands for none.
-                if (1..ended_start).contains(&mark.time) {
-                    self.disorder.get_or_insert(mark.line);
-                }
                 match kind {
                     EventKind::Info => ProcessState::Retired { line: mark.line as usize },
                     _ => ProcessState::Idle,
@@ -211,7 +226,7 @@ impl Builder {
         self.processes[place] = next;
         self.index_max = mark.index.or(self.index_max);
         self.is_unindexed |= mark.index.is_none();
-        self.last_time = mark.time;
+        self.last_time = self.last_time.max(mark.time);
         self.events += 1;
         Ok(())
     }
@@ -241,6 +256,7 @@ impl Builder {
         }
 
         self.operations.push(Operation {
+            number: self.operations.len() as u32,
             process: event.process,
             f,
             key: self.keys.id(event.key),
@@ -281,7 +297,7 @@ impl Builder {
         let invoked = operation.invocation.time;
         let completed = event.mark.time;
         if completed != 0 && completed < invoked {
-            return Err(Problem::NegativeInterval { process, invoked, completed, since });
+            return Err(Problem::NegativeInterval { process, since });
         }
 
         if let Some(reply) = event.details {
@@ -298,7 +314,6 @@ impl Builder {
         // After an `info` the operation may still take effect, so it stays open.
         if event.kind != EventKind::Info {
             operation.completed = event.mark.position;
-            self.ended_start = self.ended_start.max(invoked);
         }
         operation.outcome = event.kind;
         operation.output = event.value;

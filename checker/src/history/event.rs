@@ -2,8 +2,8 @@
 //!
 //! The format is Jepsen's, plus a few optional fields of Splitbrain that make the checks more
 //! precise. Only Jepsen's own fields are required, so that histories of other stores can be
-//! checked. Unknown fields are ignored. Events are written with a fixed order of fields and without
-//! empty ones, so that the same events give the same bytes.
+//! checked. Events are written with a fixed order of fields and without empty ones, so that the
+//! same events give the same bytes.
 
 use std::{fmt, sync::Arc};
 
@@ -60,7 +60,7 @@ pub enum EventKind {
 /// Consistency level of a read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize, Display, EnumString)]
 #[serde(rename_all = "lowercase")]
-#[strum(serialize_all = "lowercase")]
+#[strum(serialize_all = "lowercase", ascii_case_insensitive)]
 pub enum Level {
     /// At any node that believes to be the writer.
     Local,
@@ -75,7 +75,7 @@ pub enum Level {
 /// Reason why a node refused a compare-and-set. Unlike other failures, it is a claim about the key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize, EnumString)]
 #[serde(rename_all = "lowercase")]
-#[strum(serialize_all = "lowercase")]
+#[strum(serialize_all = "lowercase", ascii_case_insensitive)]
 pub enum Refusal {
     /// The comparison failed: the key does not have the expected value.
     Mismatch,
@@ -123,7 +123,7 @@ pub struct Event {
     pub key: Option<String>,
     /// The argument of an invocation, or the result of an `ok` completion.
     pub value: Value,
-    /// Time in nanoseconds. It is informative only: the order of the lines counts.
+    /// Time in nanoseconds. It orders the events only in a file without `index`.
     #[serde(default)]
     pub time: u64,
     /// The slot of the key, in a system that assigns slots to shards.

@@ -113,6 +113,8 @@ pub(crate) struct Details {
 /// An operation: an invocation and its completion.
 #[derive(Clone, Debug)]
 pub struct Operation {
+    /// Its place among the invocations in the order of their lines.
+    pub(crate) number: u32,
     pub(crate) process: u64,
     pub(crate) f: Arc<str>,
     pub(crate) key: KeyId,

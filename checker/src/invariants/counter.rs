@@ -1,14 +1,20 @@
-//! A counter, after Jepsen's `counter`, and with negative amounts, too.
+//! A linearizable counter. The bounds of each read are checked first, as in Jepsen's `counter`,
+//! since they give the clearest evidence.
 
+mod order;
 pub(crate) mod sums;
 
-use self::sums::{Sums, amount_of, count_of, shown_adds};
+use self::{
+    order::Sum,
+    sums::{Sums, amount_of, count_of, shown_adds},
+};
 use super::{Kind, Tally, has_ok_read};
 use crate::{
-    check::{Check, CheckResult},
+    check::{Anomaly, Check, CheckResult},
     error::Invalid,
     history::{History, KeyId, Operation, Position},
     limits::Limits,
+    linearizable::Linearizable,
     map::Map,
     value::Value,
     verdict::Verdict,
@@ -16,9 +22,9 @@ use crate::{
 
 /// Checks a counter with the operations `add` and `read`. It starts at 0.
 ///
-/// A read must include every `add` that was acknowledged before the read began. It may include any
-/// other `add` that began before the read completed and did not fail. Its result must lie between
-/// the least and the greatest such sum.
+/// Some order of the operations must respect real time, and give each read the sum of the adds
+/// before it. An indeterminate `add` takes effect at any time after its invocation, or never. If
+/// the adds have different amounts, this needs a search, which is `unknown` at its [`Limits`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counter;
 
@@ -27,19 +33,43 @@ impl Check for Counter {
         "counter"
     }
 
-    fn examine(&self, history: &History, _: &Limits) -> Result<CheckResult, Invalid> {
+    fn examine(&self, history: &History, limits: &Limits) -> Result<CheckResult, Invalid> {
         let mut tally = Tally::default();
         for key in history.key_ids() {
-            check_key(history, key, &mut tally)?;
+            check_bounds(history, key, &mut tally)?;
         }
 
         let kinds = ["too-low", "too-high"].map(Kind::forbidden);
-        let mut checked = CheckResult::from(tally.anomalies(history, &kinds, "reads"));
-        if !has_ok_read(history) {
-            checked.verdict = Verdict::unknown("no read shows the sum of the adds");
+        let anomalies = tally.anomalies(history, &kinds, "reads");
+        if !anomalies.is_empty() {
+            return Ok(anomalies.into());
         }
-        Ok(checked)
+        if !has_ok_read(history) {
+            return Ok(Verdict::unknown("no read shows the sum of the adds").into());
+        }
+
+        Ok(match find_order(history, limits)? {
+            Verdict::Violated(evidence) => vec![Anomaly::new("no-order", true, evidence)].into(),
+            verdict => verdict.into(),
+        })
     }
+}
+
+/// Decides counters whose reads are within their bounds.
+fn find_order(history: &History, limits: &Limits) -> Result<Verdict, Invalid> {
+    let mut searched = Vec::new();
+    for key in history.key_ids() {
+        let events = events(history, key)?;
+        let Some(amount) = order::common_amount(&events) else {
+            searched.push(key);
+            continue;
+        };
+        if let Some(evidence) = order::refute_steps(history, &events, amount) {
+            return Ok(Verdict::Violated(evidence));
+        }
+    }
+
+    Linearizable(Sum(history.nil_read())).check_keys(history, searched, limits)
 }
 
 /// The invocation or the `ok` of an operation.
@@ -48,6 +78,12 @@ struct Event<'h> {
     operation: &'h Operation,
     /// The amount of an add, or the result of a read.
     number: i128,
+}
+
+impl Event<'_> {
+    fn is_add(&self) -> bool {
+        self.operation.f() == "add"
+    }
 }
 
 /// The events of one counter, in the order of the history.
@@ -74,7 +110,12 @@ fn events(history: &History, key: KeyId) -> Result<Vec<Event<'_>>, Invalid> {
     Ok(events)
 }
 
-fn check_key<'h>(history: &'h History, key: KeyId, tally: &mut Tally<'h>) -> Result<(), Invalid> {
+/// Checks that each read lies between the least and the greatest sum that it can have seen.
+fn check_bounds<'h>(
+    history: &'h History,
+    key: KeyId,
+    tally: &mut Tally<'h>,
+) -> Result<(), Invalid> {
     let mut begun = Sums::default();
     let mut done = Sums::default();
     // For each open read, the adds that were acknowledged when it began.

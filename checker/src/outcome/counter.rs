@@ -29,15 +29,6 @@ impl<'h> Count<'h> {
         }
         Ok(Self { read, found, possible })
     }
-
-    /// Whether the adds explain the result; `None` if they allow too many sums to tell.
-    fn is_possible(&self) -> Option<bool> {
-        // The bounds refute a result even if there are too many sums to list.
-        if !(self.possible.least()..=self.possible.most()).contains(&self.found) {
-            return Some(false);
-        }
-        self.possible.contains(self.found)
-    }
 }
 
 /// Checks the last final read of each counter at each node.
@@ -65,7 +56,7 @@ fn check_key(history: &History, key: KeyId, final_phase: Position) -> Result<Ver
     let mut is_undecided = false;
     for read in reads.values() {
         let count = Count::new(read, &adds)?;
-        match count.is_possible() {
+        match count.possible.contains(count.found) {
             Some(true) => {}
             Some(false) => wrong.push(count),
             None => is_undecided = true,

@@ -75,9 +75,9 @@ pub(super) const ALL: &[Entry] = &[
     },
     Entry {
         name: "possible_counts",
-        summary: "A read may be stale, but stays within the range that the adds so far allow.",
-        definition: "Each read lies between the sum of the negative and the sum of the \
-            positive adds that had begun when the read ended, and did not fail.",
+        summary: "A read may be stale, but is the sum of some of the adds so far.",
+        definition: "Each read is the sum of a subset of the adds that had begun when the read \
+            ended, and did not fail.",
         source: STRICT,
         needs: "A history of a counter.",
         evidence: "The last adds, and the read.",
@@ -159,11 +159,60 @@ pub(super) const ALL: &[Entry] = &[
             form a cycle.",
     },
     Entry {
+        name: "strong-session-read-uncommitted",
+        summary: "The writes of transactions have one order, which respects each session.",
+        definition: "The history satisfies read-uncommitted, and has no G0-session.",
+        source: ADYA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
+    },
+    Entry {
+        name: "strong-read-uncommitted",
+        summary: "The writes of transactions have one order, which respects real time.",
+        definition: "The history satisfies read-uncommitted, and has no G0-session or \
+            G0-realtime.",
+        source: ADYA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
+    },
+    Entry {
         name: "read-committed",
         summary: "Transactions read only the final writes of committed transactions.",
         definition: "The history satisfies read-uncommitted, and has no G1a, G1b, G1c, \
             future-read or incompatible-order.",
         source: ADYA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
+    },
+    Entry {
+        name: "strong-session-read-committed",
+        summary: "Read committed holds, and the order of commits respects each session.",
+        definition: "The history satisfies read-committed, and has no G0-session or G1c-session. \
+            Reads may be stale.",
+        source: ADYA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
+    },
+    Entry {
+        name: "strong-read-committed",
+        summary: "Read committed holds, and the order of commits respects real time.",
+        definition: "The history satisfies read-committed, and has no session or realtime variant \
+            of G0 or G1c. Reads may be stale.",
+        source: ADYA,
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
+    },
+    Entry {
+        name: "monotonic-atomic-view",
+        summary: "Once a transaction has read a write of another, it sees all its writes.",
+        definition: "The history satisfies read-committed, and has no \
+            observed-transaction-vanishes.",
+        source: "Bailis et al., Highly available transactions (VLDB 2014).",
         needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them if they \
             form a cycle.",
@@ -184,6 +233,17 @@ pub(super) const ALL: &[Entry] = &[
         source: BISWAS_ENEA,
         needs: "A history of transactions, in which each value is written to a key once.",
         evidence: "The transactions of the anomaly, and the dependencies between them.",
+    },
+    Entry {
+        name: "causal-cerone",
+        summary: "Causal consistency holds, without the order of sessions.",
+        definition: "The history satisfies read-committed, and has no internal. It has no \
+            fractured-read or causality-violation that follows from its reads alone.",
+        source: "Cerone, Bernardi and Gotsman, A framework for transactional consistency models \
+            with atomic visibility (CONCUR 2015); the name is Elle's.",
+        needs: "A history of transactions, in which each value is written to a key once.",
+        evidence: "The transactions of the anomaly, and the dependencies between them if they \
+            form a cycle.",
     },
     Entry {
         name: "repeatable-read",
@@ -262,19 +322,19 @@ pub(super) const ALL: &[Entry] = &[
         name: "set",
         summary: "A set loses no element, and has only elements that were added, each once.",
         definition: "No element is lost, unexpected or duplicated. A stale element, which a \
-            read lacks and a later one has, is allowed unless --set forbid_stale=true is \
-            given.",
+            read lacks and a later one has, is allowed with --set forbid_stale=false.",
         source: JEPSEN,
         needs: "A history of add and read, with a read after the adds.",
         evidence: "The add, and the read that contradicts it.",
     },
     Entry {
         name: "counter",
-        summary: "Each read of a counter is a possible sum of the adds.",
-        definition: "A read includes every add that was acknowledged before the read began. It \
-            may include any other add that began before the read ended and did not \
-            fail. Its result lies between the least and the greatest such sum.",
-        source: JEPSEN,
+        summary: "Each read of a counter is the sum of the adds before it, in one order.",
+        definition: "The counter is linearizable: some order of the operations respects real \
+            time, and gives each read the sum of the adds before it. An indeterminate \
+            add takes effect at any time after its invocation, or never.",
+        source: "Herlihy and Wing, Linearizability (1990). Jepsen's check of the same name \
+            tests only the bounds of each read.",
         needs: "A history of add and read, with an ok read.",
         evidence: "The last adds, and the read.",
     },
@@ -282,7 +342,7 @@ pub(super) const ALL: &[Entry] = &[
         name: "queue",
         summary: "Every acknowledged element comes out of a queue, and no other does.",
         definition: "No element is lost or invented. The order is not checked. An element may \
-            come out more often than it was enqueued, unless --set forbid_duplicates=true is given. An \
+            come out more often than it was enqueued with --set forbid_duplicates=false. An \
             indeterminate dequeue may have taken one element, and an indeterminate drain all.",
         source: JEPSEN,
         needs: "A history of enqueue and dequeue. If elements are left, it must end with a drain, \

@@ -41,8 +41,8 @@ const ORDERS: &[(&str, &str)] = &[
     ),
     (
         "realtime",
-        "Here the cycle also needs the order of real time, so only strong-snapshot-isolation \
-         and strict-serializable can forbid it.",
+        "Here the cycle also needs the order of real time, so only the strong and strict levels \
+         that are not limited to sessions can forbid it.",
     ),
 ];
 
@@ -79,6 +79,11 @@ const OTHERS: &[(&str, &str)] = &[
         "internal",
         "A read contradicts earlier steps of its own transaction. Read-atomic and all \
          stronger levels forbid it.",
+    ),
+    (
+        "observed-transaction-vanishes",
+        "A transaction reads a write of another one, and later misses a write of the same one. \
+         Monotonic-atomic-view and all stronger levels forbid it.",
     ),
     (
         "fractured-read",
@@ -129,15 +134,20 @@ const OTHERS: &[(&str, &str)] = &[
     (
         "duplicated",
         "A read of a set returned an element twice. Or an element came out of a queue more often \
-         than it was enqueued, which is allowed unless --set forbid_duplicates=true is given.",
+         than it was enqueued, which --set forbid_duplicates allows or forbids.",
     ),
     (
         "stale",
         "A read of a set lacks an element that was known before the read began, and a later \
-         read has it. This is allowed unless --set forbid_stale=true is given.",
+         read has it. --set forbid_stale allows or forbids this.",
     ),
     ("too-low", "A read of a counter is less than the least sum that the adds allow."),
     ("too-high", "A read of a counter is more than the greatest sum that the adds allow."),
+    (
+        "no-order",
+        "Each read of a counter is within its bounds, but no order of the adds and reads \
+         explains all of them.",
+    ),
     ("wrong-total", "The balances of a read do not add up to the total of the bank."),
     ("wrong-accounts", "A read of a bank has other accounts than the first read."),
     ("nil-balance", "A read of a bank has an account without a balance."),

@@ -1,10 +1,6 @@
-//! Kinds of anomalies, and the consistency levels that forbid them. The relation is Elle's, except
-//! that `repeatable-read` forbids `internal`, and that `read-atomic` and `causal` respect sessions.
+//! Kinds of anomalies of transactions.
 
 use std::fmt;
-
-use clap::ValueEnum;
-use strum::{Display, IntoStaticStr};
 
 /// An order among transactions that does not come from their data.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -50,10 +46,12 @@ pub(super) enum Kind {
     Internal,
     /// Two transactions read the same version of a key, and both write the key.
     LostUpdate,
-    /// A transaction misses a write of one that it has read from, or that is of its own session.
-    FracturedRead,
-    /// A transaction misses a write in its causal past.
-    Causality,
+    /// A transaction misses a write of one that an earlier one of its steps has read from.
+    Vanished,
+    /// A transaction misses a write of one that it has read from, or that precedes it in the order.
+    FracturedRead(Order),
+    /// A transaction misses a write in its causal past, which includes the order.
+    Causality(Order),
     Cycle(Order, Cycle),
 }
 
@@ -68,8 +66,9 @@ impl fmt::Display for Kind {
             Self::IncompatibleOrder => "incompatible-order",
             Self::Internal => "internal",
             Self::LostUpdate => "lost-update",
-            Self::FracturedRead => "fractured-read",
-            Self::Causality => "causality-violation",
+            Self::Vanished => "observed-transaction-vanishes",
+            Self::FracturedRead(_) => "fractured-read",
+            Self::Causality(_) => "causality-violation",
             Self::Cycle(_, Cycle::G0) => "G0",
             Self::Cycle(_, Cycle::G1c) => "G1c",
             Self::Cycle(_, Cycle::GSingle) => "G-single",
@@ -81,81 +80,5 @@ impl fmt::Display for Kind {
             Self::Cycle(Order::Realtime, _) => "-realtime",
             _ => "",
         })
-    }
-}
-
-/// A consistency level of transactions, from weakest to strongest.
-#[derive(
-    Clone, Copy, Debug, Default, Display, Eq, IntoStaticStr, Ord, PartialEq, PartialOrd, ValueEnum,
-)]
-#[strum(serialize_all = "kebab-case")]
-pub enum Consistency {
-    /// Forbids G0, garbage reads and duplicates.
-    ReadUncommitted,
-    /// Also forbids G1a, G1b, G1c, future reads and incompatible orders.
-    ReadCommitted,
-    /// Also shows each transaction all or none of the writes of another, and those of its session.
-    ReadAtomic,
-    /// Also shows it all that those transactions have seen.
-    #[value(alias = "causal-cerone")]
-    Causal,
-    /// The same as serializable: the two differ only in reads by a predicate.
-    RepeatableRead,
-    /// Forbids all anomalies of data except G2.
-    SnapshotIsolation,
-    /// Forbids all anomalies of data.
-    Serializable,
-    /// Snapshot isolation that respects the order of each session.
-    StrongSessionSnapshotIsolation,
-    /// Serializability that respects the order of each session.
-    StrongSessionSerializable,
-    /// Snapshot isolation that respects real time.
-    StrongSnapshotIsolation,
-    /// Serializability that respects real time.
-    #[default]
-    #[value(alias = "strong-serializable")]
-    StrictSerializable,
-}
-
-impl Consistency {
-    /// Name on the command line and in verdicts.
-    pub fn name(self) -> &'static str {
-        self.into()
-    }
-
-    /// Whether every history that satisfies this level also satisfies `other`.
-    pub fn implies(self, other: Self) -> bool {
-        let (order, cycle) = other.cycles();
-        self >= other && self.forbids(Kind::Cycle(order, cycle))
-    }
-
-    /// The order that the level respects, and the mildest cycle that it forbids.
-    pub(super) fn cycles(self) -> (Order, Cycle) {
-        match self {
-            Self::ReadUncommitted => (Order::None, Cycle::G0),
-            Self::ReadCommitted => (Order::None, Cycle::G1c),
-            Self::ReadAtomic | Self::Causal => (Order::Session, Cycle::G1c),
-            Self::SnapshotIsolation => (Order::None, Cycle::GNonadjacent),
-            Self::RepeatableRead | Self::Serializable => (Order::None, Cycle::G2),
-            Self::StrongSessionSnapshotIsolation => (Order::Session, Cycle::GNonadjacent),
-            Self::StrongSessionSerializable => (Order::Session, Cycle::G2),
-            Self::StrongSnapshotIsolation => (Order::Realtime, Cycle::GNonadjacent),
-            Self::StrictSerializable => (Order::Realtime, Cycle::G2),
-        }
-    }
-
-    pub(super) fn forbids(self, kind: Kind) -> bool {
-        let (order, cycle) = self.cycles();
-        match kind {
-            Kind::GarbageRead | Kind::Duplicate => true,
-            Kind::G1a | Kind::G1b | Kind::FutureRead | Kind::IncompatibleOrder => {
-                self >= Self::ReadCommitted
-            }
-            Kind::LostUpdate => self >= Self::RepeatableRead,
-            Kind::Internal => self >= Self::ReadAtomic,
-            Kind::FracturedRead => self.implies(Self::ReadAtomic),
-            Kind::Causality => self.implies(Self::Causal),
-            Kind::Cycle(needs, found) => needs <= order && found <= cycle,
-        }
     }
 }

@@ -45,7 +45,7 @@ pub(super) struct Flow {
 }
 
 impl Flow {
-    /// Extracts the flow. The steps of each transaction must agree with each other.
+    /// Extracts the flow. Its reads are complete only if the steps of each transaction agree.
     pub(super) fn new(analysis: &Analysis<'_>) -> Self {
         let transactions: Vec<_> = (0..analysis.steps.len() as TransactionId)
             .filter(|id| analysis.is_committed[*id as usize])

@@ -27,6 +27,9 @@ use crate::{
 /// Which transactions one sees.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
+    /// In each read, those whose writes its earlier steps have read: monotonic atomic view (Bailis
+    /// et al., *Highly available transactions*, VLDB 2014).
+    Earlier,
     /// The earlier ones of its session, and those whose writes it reads: read atomicity.
     Direct,
     /// Also all that these have seen: causal consistency.
@@ -64,6 +67,8 @@ impl Constraint {
 struct Visibility<'a, 'h> {
     analysis: &'a Analysis<'h>,
     flow: &'a Flow,
+    /// Whether a transaction sees the earlier ones of its session.
+    has_sessions: bool,
     /// For each transaction: the links from those that it sees directly.
     sees: Vec<Vec<Link>>,
     /// For each transaction: the links from those that must commit before it.
@@ -78,16 +83,20 @@ pub(super) fn check(
     analysis: &Analysis<'_>,
     flow: &Flow,
     scope: Scope,
+    client_order: Order,
     limits: &Limits,
 ) -> Result<Option<Violation>, UnknownReason> {
     let count = analysis.steps.len();
     let mut visibility = Visibility {
         analysis,
         flow,
+        has_sessions: client_order == Order::Session,
         sees: vec![Vec::new(); count],
         follows: vec![Vec::new(); count],
     };
-    visibility.add_sessions()?;
+    if visibility.has_sessions {
+        visibility.add_sessions()?;
+    }
     visibility.add_data();
 
     let order = match visibility.sort() {
@@ -95,6 +104,7 @@ pub(super) fn check(
         Err(cycle) => return Ok(Some(visibility.explain(&cycle))),
     };
     let seen_writers = match scope {
+        Scope::Earlier => visibility.seen_earlier(),
         Scope::Direct => visibility.seen_directly(),
         Scope::Causal => visibility.seen_in_the_past(&order, limits)?,
     };
@@ -180,6 +190,32 @@ impl Visibility<'_, '_> {
         }
     }
 
+    /// For each read, the other writers of its key from which the reader has read before.
+    fn seen_earlier(&self) -> Vec<(TransactionId, Read)> {
+        let analysis = self.analysis;
+        let mut seen = Vec::new();
+        for &reader in &self.flow.transactions {
+            let mut earlier = Set::default();
+            for step in analysis.steps[reader as usize].iter().filter(|step| !step.is_write) {
+                let key = step.key;
+                let values = step.seen(analysis.datatype).iter();
+                let writers: Vec<TransactionId> =
+                    values.filter_map(|value| Some(analysis.write(key, value)?.by)).collect();
+
+                // The reader's own write comes after all that it has read from.
+                let version = writers.last().copied();
+                if version != Some(reader) {
+                    let missed = earlier.iter().copied().filter(|&id| {
+                        Some(id) != version && self.flow.writes.binary_search(&(key, id)).is_ok()
+                    });
+                    seen.extend(missed.map(|id| (id, Read { key, reader, version })));
+                }
+                earlier.extend(writers.into_iter().filter(|id| *id != reader));
+            }
+        }
+        seen
+    }
+
     /// For each read, the other writers of its key that the reader sees directly. Of its session,
     /// the last one is enough.
     fn seen_directly(&self) -> Vec<(TransactionId, Read)> {
@@ -189,7 +225,7 @@ impl Visibility<'_, '_> {
                 .writes
                 .iter()
                 .map(|(_, id)| *id)
-                .filter(|id| self.analysis.operation(*id).is_ok())
+                .filter(|id| self.has_sessions && self.analysis.operation(*id).is_ok())
                 .collect();
             let by_session = self.analysis.sessions(&acknowledged);
 

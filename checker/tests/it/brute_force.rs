@@ -208,7 +208,7 @@ fn functions() -> impl Strategy<Value = &'static [&'static str]> {
 fn reading() -> impl Strategy<Value = Reading> {
     (any::<bool>(), any::<bool>()).prop_map(|(is_any, is_mismatch)| Reading {
         nil_read: is_any.then_some(NilRead::Any),
-        failed_cas: is_mismatch.then_some(FailedCas::Mismatch),
+        failed_cas: Some(if is_mismatch { FailedCas::Mismatch } else { FailedCas::DidNotHappen }),
         ..Reading::default()
     })
 }

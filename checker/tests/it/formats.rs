@@ -9,8 +9,6 @@ use splitbrain_checker::{
     format::{Output, convert},
 };
 
-use crate::known;
-
 fn parse(text: &str) -> History {
     History::parse(text.as_bytes(), "history", &Reading::default()).unwrap()
 }
@@ -63,7 +61,8 @@ fn final_read_of_each_process_counts_and_earlier_reads_may_be_stale() {
         [ok(0, "add", "2", "2"), ok(1, "read", "nil", "0"), last(0, first), last(1, second)]
             .concat()
     };
-    assert_reports(&counter("2", "2"), None, "final_count holds");
+    assert_reports(&counter("2", "2"), Some(ModelName::PnCounter), "final_count holds");
+    assert_reports(&counter("2", "2"), None, "pass --model pn-counter if so");
     assert_reports(&counter("0", "2"), None, "the node of process 0 ends with 0");
     assert_reports(&counter("2", "2"), Some(ModelName::Counter), "too-low");
 }
@@ -78,7 +77,7 @@ fn set_with_a_pause_before_its_last_reads_fits_two_models() {
     assert_reports(&set("[7]"), Some(ModelName::Broadcast), "all_nodes_converge holds");
 
     assert_reports(&set("[]"), None, "fit both set and broadcast; pass --model");
-    assert_reports(&set("[]"), Some(ModelName::Set), "set holds");
+    assert_reports(&set("[]"), Some(ModelName::Set), "--set forbid_stale=false");
     assert_reports(&set("[]"), Some(ModelName::Broadcast), "all_nodes_converge violated");
 }
 
@@ -145,7 +144,8 @@ fn transactions(text: &str) -> (Vec<String>, Value) {
     let lines = history.operations().iter().map(|operation| {
         format!("{} {} {}", operation.process(), operation.outcome(), operation.input())
     });
-    let (_, reading) = convert(text.as_bytes(), "history", Output::Edn).unwrap();
+    let (_, reading) =
+        convert(text.as_bytes(), "history", Output::Edn, &Reading::default()).unwrap();
     (lines.collect(), reading.initial)
 }
 
@@ -218,19 +218,24 @@ fn nothing_holds_without_an_observation() {
         assert!(report.contains(word) && !report.contains(" holds"), "{report}");
     }
 
-    let blind = ok(0, "write", "1", "1") + &ok(0, "read", "nil", "nil");
+    let blind = ok(0, "read", "nil", "nil") + &ok(0, "write", "1", "1");
     assert_reports(&blind, None, "linearizable unknown: nothing was observed: every read");
 }
 
-/// Regression: a history that was logged on completion was called violated without a warning.
+/// Jepsen takes the time of an event before it writes the line, so its lines are the better order.
 #[test]
-fn times_that_contradict_the_lines_are_reported() {
-    let path = known::dir().join("models/register.violated.logged_on_completion.jsonl");
-    let history = std::fs::read_to_string(path).unwrap();
-    assert_reports(&history, None, "their times contradict that order at line 3");
+fn lagging_times_do_not_reorder_one_log_of_jepsen() {
+    let history = "{:process 0, :type :invoke, :f :write, :value 1, :time 10}\n\
+                   {:process 1, :type :invoke, :f :write, :value 2, :time 11}\n\
+                   {:process 0, :type :ok, :f :write, :value 1, :time 30}\n\
+                   {:process 2, :type :invoke, :f :get, :value nil, :time 29}\n\
+                   {:process 2, :type :ok, :f :get, :value nil, :time 40}\n";
+    assert_reports(history, None, "linearizable violated");
+    assert_reports(history, None, "their times contradict that order at line 4");
 
-    let ordered = history.replace("10000000", "30000000");
-    assert!(!report(&ordered, None).contains("contradict that order"));
+    // No lag explains a read that ends before the write begins.
+    let joined = history.replace(":time 29", ":time 2").replace(":time 40", ":time 3");
+    assert_reports(&joined, None, "linearizable holds");
 }
 
 /// Regression: a check that ended at a limit could print a `holds` that it would have withdrawn.

@@ -168,37 +168,61 @@ fn compare_sets(count: u64) {
     }
 }
 
-fn counter_history(seed: u64) -> Vec<Event> {
-    let draw_add = |rng: &mut StdRng| ("add", rng.random_range(-2..=3_i64).into());
-    let apply = |sum: &mut i64, f: &str, amount: &Value| {
-        if f == "read" {
-            return Some((*sum).into());
-        }
-        *sum += amount.as_i64()?;
-        Some(amount.clone())
-    };
+fn counter_history(seed: u64, amounts: &[i64]) -> Vec<Event> {
+    let draw_add = |rng: &mut StdRng| ("add", amounts[rng.random_range(0..amounts.len())].into());
     let falsify =
         |sum: &Value, rng: &mut StdRng| (sum.as_i64().unwrap() + rng.random_range(-2..=2)).into();
-    history(seed, draw_add, apply, falsify)
+    history(seed, draw_add, apply_to_counter, falsify)
 }
 
-/// Each read lies between two of the sums that it can have seen.
+fn apply_to_counter(sum: &mut i64, f: &str, amount: &Value) -> Option<Value> {
+    if f == "read" {
+        return Some((*sum).into());
+    }
+    *sum += amount.as_i64()?;
+    Some(amount.clone())
+}
+
+/// Whether the calls that are left can follow each other from this sum on.
+fn has_order(left: &[&Call<'_>], sum: i64) -> bool {
+    let can_be_next = |at: usize| {
+        let mut rest = left.to_vec();
+        let next = rest.remove(at);
+        let number = next.value.as_i64().unwrap();
+
+        !rest.iter().any(|other| other.precedes(next))
+            && match next.f {
+                "read" => number == sum && has_order(&rest, sum),
+                _ => has_order(&rest, sum + number),
+            }
+    };
+    !left.iter().any(|call| call.is_ok()) || (0..left.len()).any(can_be_next)
+}
+
 fn is_legal_counter(Calls { reads, updates }: &Calls<'_>) -> bool {
-    reads.iter().all(|read| {
-        let mut sums = vec![0];
-        for add in updates.iter().filter(|add| add.may_affect(read)) {
-            let without = if add.precedes(read) { Vec::new() } else { sums.clone() };
-            let with = sums.iter().map(|sum| sum + add.value.as_i64().unwrap());
-            sums = with.chain(without).collect();
-        }
-
-        let result = read.value.as_i64().unwrap();
-        sums.iter().any(|&sum| sum <= result) && sums.iter().any(|&sum| sum >= result)
-    })
+    let adds = updates.iter().filter(|add| add.outcome != EventKind::Fail);
+    has_order(&Vec::from_iter(reads.iter().chain(adds)), 0)
 }
 
+/// Adds of one amount are decided without a search.
 fn compare_counters(count: u64) {
-    compare(&Counter, count, counter_history, |calls| Some(is_legal_counter(calls)));
+    for amounts in [&[1][..], &[0, -2], &[1, 2, 3], &[-2, -1, 0, 1, 2, 3]] {
+        let generate = |seed| counter_history(seed, amounts);
+        compare(&Counter, count, generate, |calls| Some(is_legal_counter(calls)));
+    }
+}
+
+#[test]
+fn long_history_of_a_correct_counter_holds() {
+    for (amounts, clients, timeouts) in [(1..=1, 30, 0.1), (0..=4, 5, 0.02), (-5..=4, 5, 0.0)] {
+        let draw = |rng: &mut StdRng, _: &i64| {
+            let amount: i64 = rng.random_range(amounts.clone());
+            if rng.random() { ("read", Value::Null) } else { ("add", amount.into()) }
+        };
+        let simulation = Simulation { seed: 1, operations: 2_000, clients, keys: 1, timeouts };
+        let history = History::from_events(&simulation.run(draw, apply_to_counter)).unwrap();
+        assert!(Counter.check(&history).unwrap().holds(), "{amounts:?}");
+    }
 }
 
 /// Two accounts that start with 3 each. A transfer may overdraw one.

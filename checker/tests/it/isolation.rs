@@ -16,7 +16,13 @@ use self::{
 };
 
 /// The definition of each level.
-const LEVELS: [(&str, Isolation, Precedence); 11] = [
+const LEVELS: [(&str, Isolation, Precedence); 17] = [
+    ("strong-session-read-uncommitted", Isolation::ReadUncommitted, Precedence::Session),
+    ("strong-read-uncommitted", Isolation::ReadUncommitted, Precedence::RealTime),
+    ("strong-session-read-committed", Isolation::ReadCommitted, Precedence::Session),
+    ("strong-read-committed", Isolation::ReadCommitted, Precedence::RealTime),
+    ("monotonic-atomic-view", Isolation::MonotonicView, Precedence::None),
+    ("causal-cerone", Isolation::Causal, Precedence::None),
     ("read-uncommitted", Isolation::ReadUncommitted, Precedence::None),
     ("read-committed", Isolation::ReadCommitted, Precedence::None),
     ("read-atomic", Isolation::ReadAtomic, Precedence::Session),
@@ -32,7 +38,13 @@ const LEVELS: [(&str, Isolation, Precedence); 11] = [
 ];
 
 /// Each level, and one that is the next stronger.
-const NEIGHBOURS: [(&str, &str); 12] = [
+const NEIGHBOURS: [(&str, &str); 18] = [
+    ("read-uncommitted", "strong-read-uncommitted"),
+    ("read-committed", "strong-read-committed"),
+    ("read-committed", "monotonic-atomic-view"),
+    ("monotonic-atomic-view", "causal-cerone"),
+    ("causal-cerone", "causal"),
+    ("causal-cerone", "snapshot-isolation"),
     ("read-uncommitted", "read-committed"),
     ("read-committed", "read-atomic"),
     ("read-committed", "snapshot-isolation"),
@@ -102,6 +114,15 @@ fn assert_levels_are_told_apart(legalities: &[Legality]) {
     for (level, ..) in LEVELS {
         let legal = legalities.iter().filter(|legality| legality[level]).count();
         assert!(legal.min(total - legal) >= total / 100, "{legal} of {total} are legal at {level}");
+    }
+
+    let all = Consistency::value_variants();
+    for stronger in all {
+        for weaker in all.iter().filter(|weaker| stronger.implies(**weaker)) {
+            let agrees =
+                |legality: &Legality| legality[weaker.name()] || !legality[stronger.name()];
+            assert!(legalities.iter().all(agrees), "{stronger} does not imply {weaker}");
+        }
     }
 
     for (weaker, stronger) in NEIGHBOURS {

@@ -4,6 +4,7 @@
 mod browser;
 mod brute_force;
 mod database;
+mod files;
 mod formats;
 mod garbage;
 mod invariants;

@@ -5,7 +5,8 @@
 
 The histories of these projects have their own licences, and are not part of this repository.
 DIR/manifest.json lists them. Each entry has a `file`, its `model`, the `expected` verdict ("ok" or
-"bad"), and optionally the unconverted file as `raw`. The exit code is 1 if a verdict differs.
+"bad"), and optionally the unconverted file as `raw`. Its `nil_read` and `cas_fail` say how the other
+tool reads it. The exit code is 1 if a verdict differs.
 """
 
 import json
@@ -38,9 +39,15 @@ def cases(directory):
         if expected == HOLDS and any(name in entry["file"] for name in UNOBSERVED):
             expected = UNKNOWN
 
+        reading = []
+        if entry.get("nil_read") == "any":
+            reading += ["--set", "nil_read=any"]
+        if entry.get("cas_fail") == "did-not-happen":
+            reading += ["--set", "failed_cas=did-not-happen"]
+
         for file in filter(None, [entry["file"], entry.get("raw")]):
-            yield file, ["--model", MODELS.get(entry["model"], entry["model"])], expected
-            yield file, [], expected
+            yield file, ["--model", MODELS.get(entry["model"], entry["model"]), *reading], expected
+            yield file, reading, expected
 
     for file, flags, expected in UNLISTED:
         if (directory / file).exists():

@@ -21,7 +21,7 @@ pub fn judge(history: &[u8], events: &[u8]) {
 
     let Ok(parsed) = History::parse(history, "history", &reading) else { return };
     for output in [Output::Jsonl, Output::Edn] {
-        if let Err(error) = convert(history, "history", output) {
+        if let Err(error) = convert(history, "history", output, &reading) {
             assert!(error.to_string().contains("would become equal"), "{error}");
         }
     }

@@ -123,11 +123,15 @@ fn counter(case: &mut Case) -> bool {
         updates.extend(case.update("add", json!(amount), amount));
     }
 
+    // A read before the end may lack any of the adds.
+    let stale: Vec<_> =
+        updates.iter().map(|update| Update { is_acknowledged: false, ..*update }).collect();
+
     let mut is_legal = true;
-    for _ in 0..2 {
-        let sum: i64 = case.result(&updates).iter().sum();
-        case.record("final-read", Json::Null, EventKind::Ok, json!(sum));
-        is_legal &= executions(&updates).iter().any(|amounts| sum == amounts.iter().sum::<i64>());
+    for (f, updates) in [("read", &stale), ("final-read", &updates), ("final-read", &updates)] {
+        let sum: i64 = case.result(updates).iter().sum();
+        case.record(f, Json::Null, EventKind::Ok, json!(sum));
+        is_legal &= executions(updates).iter().any(|amounts| sum == amounts.iter().sum::<i64>());
     }
     is_legal
 }

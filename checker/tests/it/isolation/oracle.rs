@@ -14,6 +14,8 @@ pub(super) enum Isolation {
     ReadUncommitted,
     /// In each read anew, the state after any earlier commit or any of its own earlier writes.
     ReadCommitted,
+    /// The same, but no state before the commit of one whose write it has read.
+    MonotonicView,
     /// Any set of transactions.
     ReadAtomic,
     /// Any set of transactions that includes all that they saw.
@@ -48,10 +50,6 @@ fn is_subset(part: Set, whole: Set) -> bool {
 }
 
 pub(super) fn is_legal(case: &Case, isolation: Isolation, precedence: Precedence) -> bool {
-    if isolation == Isolation::ReadUncommitted {
-        return writes_have_an_order(case);
-    }
-
     let predecessors = |later: &Transaction| {
         select(case, |earlier| {
             let is_ordered = match precedence {
@@ -62,11 +60,16 @@ pub(super) fn is_legal(case: &Case, isolation: Isolation, precedence: Precedence
             is_ordered && earlier.is_ok() && earlier.completed < later.invoked
         })
     };
+    let predecessors: Vec<Set> = case.transactions.iter().map(predecessors).collect();
+    if isolation == Isolation::ReadUncommitted {
+        return writes_have_an_order(case, &predecessors);
+    }
+
     let mut execution = Execution {
         case,
         isolation,
         required: select(case, Transaction::is_ok),
-        predecessors: case.transactions.iter().map(predecessors).collect(),
+        predecessors,
         order: Vec::new(),
         views: vec![0; case.transactions.len()],
     };
@@ -129,6 +132,9 @@ impl Execution<'_> {
 
         let candidates = match self.isolation {
             Isolation::ReadUncommitted | Isolation::ReadCommitted => return vec![committed],
+            Isolation::MonotonicView => {
+                return Vec::from_iter(self.has_growing_view(next).then_some(committed));
+            }
             Isolation::ReadAtomic | Isolation::Causal => {
                 (0..=committed).filter(|&view| is_subset(view, committed)).collect()
             }
@@ -166,6 +172,22 @@ impl Execution<'_> {
         begins.map(|begin| set_of(self.order[..begin].iter().copied())).collect()
     }
 
+    /// Whether each read returns the last write among those of all that the transaction has read
+    /// from so far.
+    fn has_growing_view(&self, next: usize) -> bool {
+        let mut view = 0;
+        self.case.transactions[next].reads().all(|read| {
+            let writer = |value: &i64| writer_of(self.case, read.key, *value);
+            view |= set_of(read.result.iter().filter_map(writer));
+
+            let last = self.order.iter().copied().chain([next]).rfind(|&seen| {
+                contains(view, seen) && self.case.transactions[seen].writes_to(read.key)
+            });
+            view &= !(1 << next);
+            last == read.result.last().and_then(writer)
+        })
+    }
+
     fn is_transitive(&self, view: Set) -> bool {
         self.order.iter().all(|&seen| !contains(view, seen) || is_subset(self.views[seen], view))
     }
@@ -201,7 +223,7 @@ impl Execution<'_> {
 
 /// Read uncommitted: nothing is invented or duplicated, and the committed transactions have an
 /// order that agrees with all that the reads show about the order of writes.
-fn writes_have_an_order(case: &Case) -> bool {
+fn writes_have_an_order(case: &Case, of_clients: &[Set]) -> bool {
     let mut committed = select(case, Transaction::is_ok);
     for read in case.reads() {
         for (at, value) in read.result.iter().enumerate() {
@@ -215,10 +237,12 @@ fn writes_have_an_order(case: &Case) -> bool {
         }
     }
 
-    let predecessors = match case.datatype {
+    let of_data = match case.datatype {
         Datatype::List => earlier_appenders(case),
         Datatype::Register => overwritten_writers(case),
     };
+    let predecessors: Vec<Set> =
+        of_data.iter().zip(of_clients).map(|(one, other)| one | other).collect();
 
     // Committing one transaction never blocks another, so any that is ready may go next.
     let mut waiting = committed;

@@ -20,7 +20,8 @@ use std::{
 use ::report::{self, Run};
 use anyhow::Context;
 use checker::{
-    Analysis, Error, History, Verdict, analysis::NamedVerdict, format, node_events, text::printable,
+    Analysis, Error, History, Reading, Verdict, analysis::NamedVerdict, format, node_events,
+    text::printable,
 };
 use clap::ValueEnum;
 use testbed::judge::Outcome;
@@ -52,7 +53,7 @@ pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::err
             })
         }
         Command::Convert { history, output, to } => {
-            convert(&history, output.as_deref(), to).map(|()| 0)
+            convert(&history, output.as_deref(), to, &Reading::default()).map(|()| 0)
         }
     };
     Ok(ExitCode::from(done.unwrap_or_else(|error| failed(&error))))
@@ -87,7 +88,7 @@ fn check(
         Some("html") => write(Format::Html),
         Some("svg") => write(Format::Svg),
         Some("json") => write(Format::ChromeTrace),
-        Some("jsonl" | "edn") => convert(history, Some(out), None),
+        Some("jsonl" | "edn") => convert(history, Some(out), None, &input.reading()),
         _ => anyhow::bail!("--out needs a name that ends in .html, .svg, .json, .jsonl or .edn"),
     };
 
@@ -308,6 +309,7 @@ fn convert(
     history: &Path,
     output: Option<&Path>,
     to: Option<format::Output>,
+    reading: &Reading,
 ) -> anyhow::Result<()> {
     let mut content = Vec::new();
     open(history)?
@@ -316,7 +318,8 @@ fn convert(
 
     let by_name = || format::Output::from_str(output?.extension()?.to_str()?, true).ok();
     let to = to.or_else(by_name).unwrap_or(format::Output::Jsonl);
-    let (converted, reading) = format::convert(&content, &history.display().to_string(), to)?;
+    let (converted, reading) =
+        format::convert(&content, &history.display().to_string(), to, reading)?;
     match output {
         Some(path) => write_file(path, &converted, history)?,
         None => print(&String::from_utf8_lossy(&converted)),
@@ -325,11 +328,12 @@ fn convert(
     let flags = set_flags([
         ("nil_read", name_of(reading.nil_read)),
         ("failed_cas", name_of(reading.failed_cas)),
+        ("order", name_of(reading.order)),
         ("initial", (!reading.initial.is_null()).then(|| reading.initial.to_string())),
     ]);
     if !flags.is_empty() {
         notice!(
-            "note: the two formats have different defaults; to get the same verdict, check with \
+            "note: the two formats have different defaults; to read both files alike, check with \
              {}",
             flags.join(" ")
         );

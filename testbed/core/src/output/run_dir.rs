@@ -12,7 +12,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use checker::text::quoted;
-use checker::{Event, EventKind, ModelName, Options};
+use checker::{Event, EventKind, ModelName, Options, Queue, Set};
 use serde::Serialize;
 
 use crate::cluster::{messages, wire};
@@ -75,18 +75,23 @@ pub(crate) fn checker_options(scenario: &Scenario) -> Options {
         options.guarantees = checks.iter().filter_map(|check| check.guarantee()).collect();
     }
     options.consistency = checks.iter().find_map(|check| check.level());
-    options.set.forbids_stale = model == Some(ModelName::Set) && claims.forbids_stale_reads;
+    let set = Set { forbids_stale: claims.forbids_stale_reads };
+    options.set = (model == Some(ModelName::Set)).then_some(set);
+    options.queue = (model == Some(ModelName::Queue)).then(Queue::default);
     options
 }
 
 /// The flags of `splitbrain check` that select the same checks.
 fn checker_flags(scenario: &Scenario) -> Vec<String> {
-    let Options { model, consistency, set, .. } = checker_options(scenario);
+    let Options { model, consistency, set, queue, .. } = checker_options(scenario);
+    let parameter = set
+        .map(|set| format!("forbid_stale={}", set.forbids_stale))
+        .or(queue.map(|queue| format!("forbid_duplicates={}", queue.forbids_duplicates)));
     let flags = [
         model.map(|model| format!("--model={model}")),
         consistency.map(|level| format!("--consistency={}", level.name())),
-        set.forbids_stale.then(|| "--set".to_owned()),
-        set.forbids_stale.then(|| "forbid_stale=true".to_owned()),
+        parameter.is_some().then(|| "--set".to_owned()),
+        parameter,
     ];
     flags.into_iter().flatten().collect()
 }

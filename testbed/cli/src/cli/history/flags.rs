@@ -5,7 +5,8 @@ use std::{num::NonZero, path::PathBuf, time::Duration};
 use bytesize::ByteSize;
 use checker::{
     Bank, Consistency, Guarantee, Limits, ModelName, Options, Queue, Reading, Set, Value, format,
-    history::{FailedCas, Keys, NilRead},
+    history::{FailedCas, Keys, NilRead, Order, UnknownFields},
+    transactions::LevelParser,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use testbed::problem::choices;
@@ -72,7 +73,7 @@ pub(crate) struct Input {
     #[arg(short, long)]
     model: Option<ModelName>,
     /// Check transactions at this isolation level [default: strict-serializable]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", value_parser = LevelParser)]
     consistency: Option<Consistency>,
     /// Run only this check of registers; may be repeated
     ///
@@ -96,14 +97,18 @@ pub(crate) struct Input {
     keys: Option<Keys>,
     #[arg(long, hide = true, value_parser = json, allow_negative_numbers = true)]
     initial: Option<Value>,
-    #[arg(long, hide = true)]
-    forbid_stale: bool,
+    #[arg(long, hide = true, num_args = 0, default_missing_value = "true")]
+    forbid_stale: Option<bool>,
     #[arg(long, hide = true, allow_negative_numbers = true)]
     total: Option<i64>,
     #[arg(long, hide = true)]
     allow_negative: bool,
-    #[arg(long, hide = true)]
-    forbid_duplicates: bool,
+    #[arg(long, hide = true, num_args = 0, default_missing_value = "true")]
+    forbid_duplicates: Option<bool>,
+    #[arg(skip)]
+    order: Option<Order>,
+    #[arg(skip)]
+    unknown_fields: Option<UnknownFields>,
 
     /// Give up on a history after this time, with the verdict `unknown`
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s")]
@@ -122,9 +127,11 @@ Set a parameter of the model; may be repeated
 nil_read=absent|any: whether a read of nil found no value, or matches any
 failed_cas=did-not-happen|mismatch: what a failed cas means
 keys=independent|none: whether each value is a pair of key and value
+order=lines|time: whether the lines or the times give the real-time order
+unknown_fields=check|ignore: whether a field such as Key is refused
 initial=VALUE: the value with which registers start
-forbid_stale=true: stale elements of a set are a violation
-forbid_duplicates=true: duplicated elements of a queue are a violation
+forbid_stale=true|false: whether stale elements of a set are a violation
+forbid_duplicates=true|false: whether duplicated elements of a queue are a violation
 total=SUM: the sum of a bank's balances, by default that of the first read
 allow_negative=true: balances may be negative";
 
@@ -134,6 +141,8 @@ enum Parameter {
     NilRead(NilRead),
     FailedCas(FailedCas),
     Keys(Keys),
+    Order(Order),
+    UnknownFields(UnknownFields),
     Initial(Value),
     ForbidStale(bool),
     ForbidDuplicates(bool),
@@ -149,6 +158,8 @@ fn parameter(text: &str) -> Result<Parameter, String> {
         "nil_read" => Parameter::NilRead(choice(value)?),
         "failed_cas" => Parameter::FailedCas(choice(value)?),
         "keys" => Parameter::Keys(choice(value)?),
+        "order" => Parameter::Order(choice(value)?),
+        "unknown_fields" => Parameter::UnknownFields(choice(value)?),
         "initial" => Parameter::Initial(json(value)?),
         "forbid_stale" => Parameter::ForbidStale(boolean()?),
         "forbid_duplicates" => Parameter::ForbidDuplicates(boolean()?),
@@ -185,9 +196,11 @@ impl Input {
                 Parameter::NilRead(meaning) => self.nil_read = Some(meaning),
                 Parameter::FailedCas(meaning) => self.failed_cas = Some(meaning),
                 Parameter::Keys(keys) => self.keys = Some(keys),
+                Parameter::Order(order) => self.order = Some(order),
+                Parameter::UnknownFields(policy) => self.unknown_fields = Some(policy),
                 Parameter::Initial(value) => self.initial = Some(value),
-                Parameter::ForbidStale(is_set) => self.forbid_stale = is_set,
-                Parameter::ForbidDuplicates(is_set) => self.forbid_duplicates = is_set,
+                Parameter::ForbidStale(is_set) => self.forbid_stale = Some(is_set),
+                Parameter::ForbidDuplicates(is_set) => self.forbid_duplicates = Some(is_set),
                 Parameter::Total(total) => self.total = Some(total),
                 Parameter::AllowNegative(is_set) => self.allow_negative = is_set,
             }
@@ -196,8 +209,14 @@ impl Input {
     }
 
     pub(crate) fn reading(&self) -> Reading {
-        let initial = self.initial.clone().unwrap_or_default();
-        Reading { nil_read: self.nil_read, failed_cas: self.failed_cas, keys: self.keys, initial }
+        Reading {
+            nil_read: self.nil_read,
+            failed_cas: self.failed_cas,
+            keys: self.keys,
+            order: self.order,
+            unknown_fields: self.unknown_fields.unwrap_or_default(),
+            initial: self.initial.clone().unwrap_or_default(),
+        }
     }
 
     pub(crate) fn options(&self) -> Options {
@@ -205,9 +224,9 @@ impl Input {
             model: self.model,
             guarantees: self.guarantee.clone(),
             consistency: self.consistency,
-            set: Set { forbids_stale: self.forbid_stale },
+            set: self.forbid_stale.map(|forbids_stale| Set { forbids_stale }),
             bank: Bank { total: self.total, allows_negative: self.allow_negative },
-            queue: Queue { forbids_duplicates: self.forbid_duplicates },
+            queue: self.forbid_duplicates.map(|forbids_duplicates| Queue { forbids_duplicates }),
             limits: Limits {
                 time: self.time_limit,
                 memory: usize::try_from(self.memory_limit.as_u64()).unwrap_or(usize::MAX),
@@ -227,16 +246,18 @@ impl Input {
         ];
         let checks = self.guarantee.iter().map(|check| format!("--check={check}"));
 
-        let if_set = |is_set: bool| is_set.then(|| "true".to_owned());
+        let if_given = |is_set: Option<bool>| is_set.map(|is_set| is_set.to_string());
         let parameters = set_flags([
             ("nil_read", name_of(self.nil_read)),
             ("failed_cas", name_of(self.failed_cas)),
             ("keys", name_of(self.keys)),
+            ("order", name_of(self.order)),
+            ("unknown_fields", name_of(self.unknown_fields)),
             ("initial", self.initial.as_ref().map(Value::to_string)),
             ("total", self.total.map(|total| total.to_string())),
-            ("forbid_stale", if_set(self.forbid_stale)),
-            ("forbid_duplicates", if_set(self.forbid_duplicates)),
-            ("allow_negative", if_set(self.allow_negative)),
+            ("forbid_stale", if_given(self.forbid_stale)),
+            ("forbid_duplicates", if_given(self.forbid_duplicates)),
+            ("allow_negative", if_given(self.allow_negative.then_some(true))),
         ]);
         flags.into_iter().flatten().chain(checks).chain(parameters).collect()
     }

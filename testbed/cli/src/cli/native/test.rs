@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use checker::Consistency;
 use checker::text::quoted;
+use checker::transactions::LevelParser;
 use clap::Args;
 use search::draw::periodic;
 use testbed::error::Error;
@@ -94,6 +95,7 @@ pub(in crate::cli) struct Flags {
         long,
         value_name = "LEVELS",
         value_delimiter = ',',
+        value_parser = LevelParser,
         default_value = "strict-serializable"
     )]
     consistency_models: Vec<Consistency>,

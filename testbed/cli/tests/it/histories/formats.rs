@@ -26,7 +26,7 @@ const WRITE: (&str, &str, &str, &str) = ("write", "1", "ok", "1");
 
 #[test]
 fn every_spelling_of_edn_and_of_logs_is_recognised() {
-    let maps = r#"{:process 0, :type :invoke, :f :read, :node "n1", :time "noon", :version #inst "2020"}
+    let maps = r#"{:process 0, :type :invoke, :f :read, :node "n1", :time #inst "2020-01-01T00:00:00Z", :version #inst "2020"}
         ; A comment, with a " in it.
         #_{:discarded true}
         #jepsen.history.Op{:process :nemesis, :type :info, :f :start, :value {"n1" #{"n2"}}}
@@ -167,7 +167,7 @@ fn invalid_input_gets_a_one_line_error_with_its_location() {
 #[test]
 fn field_of_a_wrong_type_is_an_error_only_if_a_check_needs_it() {
     let history = jsonl(&[WRITE, ("read", "null", "ok", "1")]);
-    let history = history.replace("\"f\"", "\"version\":\"v1\",\"time\":1e99,\"f\"");
+    let history = history.replace("\"f\"", "\"version\":\"v1\",\"f\"");
     assert_eq!(code(&check(&history, &[])), Some(0));
 
     let output = check(&history, &["--guarantee", "monotonic_writes"]);

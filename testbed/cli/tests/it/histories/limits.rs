@@ -36,7 +36,7 @@ fn time_limit_ends_the_reading() {
 fn memory_limit_ends_the_reading_and_each_history_has_a_result() {
     let dir = tempfile::tempdir().unwrap();
     let write = format!("{INVOKE}\n{OK}\n");
-    let read = write.replace("write", "read");
+    let read = write.replace("write", "read").replace("\"time\":", "\"time\":1");
     let small = file(&dir, "small.jsonl", &format!("{write}{read}")).display().to_string();
     let junit = dir.path().join("junit.xml").display().to_string();
 
