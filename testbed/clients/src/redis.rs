@@ -17,13 +17,15 @@ use super::{Config, Connection, Rejection, Unsupported, swapped};
 const SET: &str = "splitbrain/set";
 const QUEUE: &str = "splitbrain/queue";
 const OFFSETS: &str = "splitbrain/offsets";
+const BARRIER: &str = "splitbrain/barrier";
 
 // Lua scripts, which the server runs atomically.
 const CAS: &str = "if (redis.call('GET', KEYS[1]) or 'none') ~= ARGV[1] then return 0 end \
                    redis.call('SET', KEYS[1], ARGV[2]) return 1";
 const LOCK: &str = "return redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) \
                     and redis.call('INCR', KEYS[2])";
-const UNLOCK: &str = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('DEL', KEYS[1]) end";
+const UNLOCK: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end \
+                      return redis.call('DEL', KEYS[1])";
 // A loan lasts a second. If more is left of it, the clock has gone back.
 const DEQUEUE: &str = "for _ = 1, redis.call('LLEN', KEYS[1]) do \
                        local element = redis.call('RPOPLPUSH', KEYS[1], KEYS[1]) \
@@ -87,6 +89,18 @@ impl Redis {
         self.query::<()>(command).await.map(Value::from)
     }
 
+    /// Runs a command that returns the number of its changes, which may be zero.
+    async fn change(&mut self, config: &Config, command: &Cmd) -> anyhow::Result<Value> {
+        let changes: u64 = self.query(command).await?;
+
+        // `WAIT` and `WAITAOF` cover only the last command of this client that changed something.
+        // If another client has done the work, the wait needs a write that follows that one.
+        if changes == 0 && (config.options.wait > 0 || config.options.wait_aof) {
+            cmd("INCR").arg(BARRIER).exec_async(&mut self.0).await?;
+        }
+        Ok(Value::Null)
+    }
+
     /// Runs a command that returns a stored text, or none.
     async fn fetch(&mut self, command: &Cmd) -> anyhow::Result<Value> {
         Ok(self.query::<Option<Vec<u8>>>(command).await?.map(value).into())
@@ -135,7 +149,9 @@ impl Connection for Redis {
             Request::Write { key, value } => {
                 self.run(cmd("SET").arg((key.within("keys"), text(value)))).await?
             }
-            Request::Delete { key } => self.run(cmd("DEL").arg(key.within("keys"))).await?,
+            Request::Delete { key } => {
+                self.change(config, cmd("DEL").arg(key.within("keys"))).await?
+            }
             Request::Cas { key, from, to } => {
                 let from = from.as_ref().map_or("none".to_owned(), text);
                 let script = (CAS, 1, key.within("keys"), from, text(to));
@@ -145,7 +161,9 @@ impl Connection for Redis {
                 Value::Null
             }
 
-            Request::Add { element } => self.run(cmd("SADD").arg((SET, element))).await?,
+            Request::Add { element } => {
+                self.change(config, cmd("SADD").arg((SET, element))).await?
+            }
             Request::ReadSet => {
                 let stored: Vec<Vec<u8>> = self.query(cmd("SMEMBERS").arg(SET)).await?;
                 stored.iter().map(value).collect()
@@ -156,7 +174,7 @@ impl Connection for Redis {
             }
             Request::Dequeue => self.fetch(cmd("EVAL").arg((DEQUEUE, 1, QUEUE))).await?,
             Request::Ack { element } => {
-                self.run(cmd("LREM").arg((QUEUE, 1, text(element)))).await?
+                self.change(config, cmd("LREM").arg((QUEUE, 1, text(element)))).await?
             }
 
             Request::Lock { key, owner, lease_ms } => {
@@ -167,7 +185,8 @@ impl Connection for Redis {
                 }
             }
             Request::Unlock { key, owner } => {
-                self.run(cmd("EVAL").arg((UNLOCK, 1, key.within("locks"), owner))).await?
+                self.change(config, cmd("EVAL").arg((UNLOCK, 1, key.within("locks"), owner)))
+                    .await?
             }
 
             Request::Send { key, msg } => {
@@ -182,9 +201,9 @@ impl Connection for Redis {
                 Value::map(logs)
             }
             Request::CommitOffsets { offsets } => {
-                // With `GT`, a committed offset never goes back.
+                // With `GT`, a committed offset never goes back. `CH` counts the updates.
                 let scores = Vec::from_iter(offsets.iter().map(|(Key(key), offset)| (offset, key)));
-                self.run(cmd("ZADD").arg((OFFSETS, "GT", scores))).await?
+                self.change(config, cmd("ZADD").arg((OFFSETS, "GT", "CH", scores))).await?
             }
             Request::ListCommittedOffsets { keys } => {
                 let keys = Vec::from_iter(keys.iter().map(|Key(key)| key.as_str()));
