@@ -11,6 +11,9 @@ pub(crate) const MICROSECOND: u64 = 1000;
 pub(crate) const MILLISECOND: u64 = 1000 * MICROSECOND;
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
 
+/// Bytes below the stack pointer that a function may use.
+pub(crate) const RED_ZONE: u64 = 128;
+
 /// A descriptor of a traced process.
 pub(crate) type Fd = i32;
 

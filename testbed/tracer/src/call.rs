@@ -19,7 +19,7 @@ use rustix::event::PollFlags;
 use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use syscalls::Sysno;
 
-use crate::abi::{Fd, IoVec, Ptr, Time};
+use crate::abi::{Fd, IoVec, Ptr, RED_ZONE, Time};
 use crate::clock::Clock;
 use crate::cluster::{Cluster, FileCopy};
 use crate::config::Machine;
@@ -33,9 +33,6 @@ use crate::tracee::{Process, Tracee};
 
 /// Maximum number of bytes that one call transfers. It may always transfer fewer than asked.
 pub(crate) const TRANSFER_MAX: usize = 64 << 20;
-
-/// Bytes below the stack pointer that a function may use.
-const RED_ZONE: u64 = 128;
 
 /// The result of a handler.
 pub(crate) type Handled = Result<Outcome, Failure>;
@@ -101,6 +98,8 @@ pub(crate) struct Call<'a> {
     pub(crate) attempt: Attempt,
     /// Whether the thread has moved on to the exit of the call.
     pub(crate) is_performed: bool,
+    /// Whether the handler has [denied](Self::deny) it.
+    pub(crate) is_denied: bool,
     /// Bytes that it has written to a pipe or a Unix socket. Each takes a nanosecond.
     pub(crate) copied: usize,
 }
@@ -134,14 +133,22 @@ impl Call<'_> {
         &self.cluster.machines[self.tracee.machine].time
     }
 
-    /// Fails a call for a feature that virtual time lacks. A failure of the run then names it.
+    /// Fails a call for a feature that some kernels lack, too. Most programs only try it, so this
+    /// counts like a call that the table denies.
     pub(crate) fn deny<T>(
         &mut self,
         feature: impl Into<String>,
         errno: Errno,
     ) -> Result<T, Failure> {
         self.tracee.denied.insert(feature.into());
+        self.is_denied = true;
         Err(errno.into())
+    }
+
+    /// Notes that the caller uses a feature that every Linux has, and that is not modelled. No
+    /// program is prepared for that, so the run can no longer accuse one.
+    pub(crate) fn note_unmodelled(&mut self, feature: &'static str) {
+        self.cluster.unmodelled.get_or_insert(feature);
     }
 
     /// Sends the thread a signal, which it receives after the call.

@@ -51,6 +51,8 @@ pub(crate) struct Cluster {
     pub(crate) refusal: Option<root::Refusal>,
     /// Whether a program has found no space on the disk of the host.
     pub(crate) has_met_full_host: bool,
+    /// The first feature of Linux that a program has used, and that virtual time does not model.
+    pub(crate) unmodelled: Option<&'static str>,
     /// The instruction of the last crash on each machine, as a file and an offset.
     pub(crate) crash_places: BTreeMap<usize, String>,
     /// All paths of all calls, if they are recorded.

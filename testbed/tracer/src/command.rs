@@ -35,6 +35,9 @@ pub struct Command {
     /// Whether it belongs to the system under test, so that its files count for
     /// [`Disk::outside`](crate::Disk::outside).
     pub may_keep_data: bool,
+    /// Files whose content it cannot lose, as it sees them. Each of its writes is added at the end,
+    /// and a truncation succeeds without an effect.
+    pub append_only: Vec<PathBuf>,
     /// Whether it is a test suite. Reads of the clock and starts of child programs then take time,
     /// and a thread that keeps the others waiting for too long loses its turn wherever it is. After
     /// that the run goes on, but may not repeat.

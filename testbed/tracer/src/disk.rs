@@ -2,9 +2,9 @@
 //!
 //! Programs work on real files, which play the part of the page cache. Before each change, an undo
 //! log saves what the change destroys. A sync, or write-back by age, drops the log. A power loss
-//! applies it. So whatever the model misses or drops counts as durable: that can hide a bug, but
-//! cannot invent one. `testbed/tracer/docs/disks.md` states the model for users, and
-//! `tests/it/ext4.rs` compares it with a real ext4.
+//! applies it. So a change that the model cannot follow counts as durable, and a power loss that
+//! meets it says what it has [spared](Spared). `testbed/tracer/docs/disks.md` states the model for
+//! users, and `tests/it/ext4.rs` compares it with a real ext4.
 //!
 //! | file | content |
 //! |---|---|
@@ -15,7 +15,7 @@
 //! | `change.rs`, `undo.rs` | one change, and the undo log of one file |
 //! | `shadow.rs` | the search for stores to a mapped file |
 //! | `crash.rs` | the choice of what survives a power loss |
-//! | `names.rs` | the undo log of creations, renames and removals |
+//! | `names.rs` | the undo log of creations, renames, removals and attributes |
 //! | `damage.rs` | power losses and bit flips |
 //! | `confined.rs` | the refusal to damage a file outside the run |
 //! | `hermetic.rs` | a disk on which only a sync makes anything durable |
@@ -51,7 +51,7 @@ pub(crate) use self::cache::{Cache, OpenFile};
 pub use self::cache::{DiskConfig, DiskFailure};
 pub(crate) use self::change::{PAGE, WHOLE_FILE};
 pub use self::crash::Survival;
-pub use self::loss::{BitFlip, Loss, LossKind};
+pub use self::loss::{BitFlip, Loss, LossKind, Spared};
 pub(crate) use self::names::{NameChange, RemovedFile};
 pub use self::outside::Outside;
 pub(crate) use self::sync::{PendingSync, SyncKind, SyncResult};
@@ -127,10 +127,9 @@ impl Disk {
         self.cache().failed_sync.is_some_and(|failed| failed.has_spared_stores)
     }
 
-    /// The files that power losses have spared, because their unsynced changes were too large to
-    /// follow.
+    /// The unsynced changes that power losses have spared, because the disk could not follow them.
     #[must_use]
-    pub fn spared_files(&self) -> Vec<PathBuf> {
+    pub fn spared(&self) -> Vec<Spared> {
         self.cache().spared.iter().cloned().collect()
     }
 

@@ -97,7 +97,9 @@ pub use self::clock::UPTIME;
 pub use self::cluster::Crashes;
 pub use self::command::Command;
 pub use self::config::{Config, Machine};
-pub use self::disk::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Survival};
+pub use self::disk::{
+    BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Spared, Survival,
+};
 pub use self::dump::{Dump, DumpedThread, Language, Module};
 pub use self::error::{Error, Liberty, LoopKind};
 pub use self::footprint::{Access, Footprint};

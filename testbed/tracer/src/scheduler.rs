@@ -15,7 +15,7 @@ use nix::sys::ptrace;
 use crate::clock::{self, Clock, UPTIME};
 use crate::cluster::{Cluster, Recipient};
 use crate::error::{Error, LoopKind};
-use crate::sys::{self, Status, Stop};
+use crate::sys::{self, Registers, Status, Stop};
 use crate::syscall;
 use crate::tracee::clock_reads::Source;
 use crate::tracee::thread::{Attempt, Event, Number, OnSignal, Thread, Wait, WakeReason};
@@ -272,7 +272,7 @@ impl Scheduler<'_> {
                 *self.stops += STOPS_OF_CLONE;
                 self.tracee.on_clone(number, is_vfork, self.cluster)?;
             }
-            Stop::Signal(libc::SIGSEGV) if self.emulate_rdtsc(number) => {}
+            Stop::Signal(libc::SIGSEGV) if self.emulate_rdtsc(number)? => {}
             Stop::Group => {
                 let process = self.tracee.thread(number).process;
                 self.tracee.set_stopped(process, true, self.cluster)?;
@@ -323,31 +323,36 @@ impl Scheduler<'_> {
     }
 
     /// Performs the instruction that has caused a `SIGSEGV`, if it reads the processor's counter.
-    fn emulate_rdtsc(&mut self, number: Number) -> bool {
-        let clock = &mut self.cluster.machines[self.tracee.machine].time;
-        let thread = self.tracee.threads.get_mut(&number).expect("the thread lives");
-        let process = self.tracee.processes.get_mut(&thread.process).expect("the process lives");
-        let Ok(mut registers) = ptrace::getregs(thread.pid) else { return false };
-        if process.vdso.as_mut().is_some_and(|vdso| vdso.replace_rdtsc(thread.pid, registers.rip)) {
-            return true;
-        }
+    /// Otherwise the thread is to get the signal.
+    fn emulate_rdtsc(&mut self, number: Number) -> Result<bool, Error> {
+        let Thread { pid, process, .. } = *self.tracee.thread(number);
+        let Ok(before) = ptrace::getregs(pid) else { return Ok(false) };
 
         let mut code = [0; 3];
-        sys::read_bytes(thread.pid, registers.rip, &mut code);
-        match code {
-            [0x0f, 0x31, _] => registers.rip += 2,
+        sys::read_bytes(pid, before.rip, &mut code);
+        let mut registers = match code {
+            [0x0f, 0x31, _] => Registers { rip: before.rip + 2, ..before },
             // `rdtscp` also returns the number of the processor.
-            [0x0f, 0x01, 0xf9] => {
-                registers.rip += 3;
-                registers.rcx = 0;
+            [0x0f, 0x01, 0xf9] => Registers { rip: before.rip + 3, rcx: 0, ..before },
+            _ => {
+                let process = self.tracee.processes.get_mut(&process).expect("the process lives");
+                process.fault_action.on_delivery();
+                return Ok(false);
             }
-            _ => return false,
+        };
+
+        self.tracee.restore_fault_action(number, before, self.cluster)?;
+        let Some(thread) = self.tracee.threads.get_mut(&number) else { return Ok(true) };
+        let process = self.tracee.processes.get_mut(&process).expect("the process lives");
+        if process.vdso.as_mut().is_some_and(|vdso| vdso.replace_rdtsc(pid, before.rip)) {
+            return Ok(true);
         }
 
+        let clock = &mut self.cluster.machines[self.tracee.machine].time;
         let counter = UPTIME + thread.clock_reads.read(clock, Source::Counter, registers.rsp);
         registers.rax = counter & 0xffff_ffff;
         registers.rdx = counter >> 32;
         thread.wait = thread.wait_after_reading(clock);
-        ptrace::setregs(thread.pid, registers).is_ok()
+        Ok(ptrace::setregs(pid, registers).is_ok())
     }
 }

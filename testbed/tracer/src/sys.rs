@@ -264,6 +264,23 @@ pub(crate) fn without_blocking<T>(
     Ok(result)
 }
 
+/// Sets or clears a mark on an open regular file, which all its descriptors share. Returns whether
+/// it had the mark. That is its signal for I/O, which such a file never sends.
+#[expect(unsafe_code)]
+pub(crate) fn replace_mark(file: &impl AsRawFd, is_marked: bool) -> bool {
+    const F_SETSIG: i32 = 10;
+    const F_GETSIG: i32 = 11;
+
+    // SAFETY: These commands take only numbers.
+    unsafe {
+        let was_marked = libc::fcntl(file.as_raw_fd(), F_GETSIG) == libc::SIGIO;
+        if is_marked != was_marked {
+            libc::fcntl(file.as_raw_fd(), F_SETSIG, if is_marked { libc::SIGIO } else { 0 });
+        }
+        was_marked
+    }
+}
+
 /// The settings of a terminal.
 #[expect(unsafe_code)]
 pub(crate) fn terminal_settings(terminal: &OwnedFd) -> Option<libc::termios> {

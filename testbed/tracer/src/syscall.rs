@@ -4,6 +4,7 @@
 //! manual page.
 
 mod breakpoint;
+mod counter;
 mod descriptor;
 mod effect;
 mod epoll;
@@ -92,7 +93,16 @@ pub(crate) fn handle(
         cluster.files.use_table_of(tracee.machine);
     }
 
-    let mut call = Call { pid, tracee, cluster, number, attempt, is_performed: false, copied: 0 };
+    let mut call = Call {
+        pid,
+        tracee,
+        cluster,
+        number,
+        attempt,
+        is_performed: false,
+        is_denied: false,
+        copied: 0,
+    };
     let hook = call.tracee.hook.clone();
     if let Some(hook) = &hook
         && !effect::before(&mut call, &**hook)
@@ -108,6 +118,10 @@ pub(crate) fn handle(
         Rule::Emulate(emulation) | Rule::EmulateInImage(emulation) => emulation.run(&mut call),
         Rule::Pass => Ok(Outcome::Pass),
         Rule::Fail(errno) => Err((*errno).into()),
+        Rule::Unmodelled(feature) => {
+            call.note_unmodelled(feature);
+            Err(Errno::ENOSYS.into())
+        }
     };
     call.cluster.refusal = call.cluster.refusal.or_else(|| refusal_of_overlay(id, &handled));
     call.cluster.has_met_full_host |= meets_full_host(&call, &handled);
@@ -164,12 +178,13 @@ fn meets_full_host(call: &Call, handled: &Handled) -> bool {
 
 /// Notes that a call is denied, or that the program goes on after that.
 fn follow_denial(call: &mut Call, rule: &Rule, handled: &Handled) {
-    let Call { tracee, cluster, attempt, .. } = call;
+    let Call { tracee, cluster, attempt, is_denied, .. } = call;
     let Some(id) = Sysno::new(attempt.registers.orig_rax as usize) else { return };
 
-    let is_denied = matches!(rule, Rule::Fail(_)) || (id == Sysno::chroot && handled.is_err());
+    let is_refused = matches!(rule, Rule::Fail(_)) || (id == Sysno::chroot && handled.is_err());
     match handled {
-        _ if is_denied => {
+        _ if *is_denied => tracee.denial = Denial::new(id, cluster.now),
+        _ if is_refused => {
             if let Some(denial) = Denial::new(id, cluster.now) {
                 tracee.denial = Some(denial);
                 tracee.denied.insert(id.name().to_owned());

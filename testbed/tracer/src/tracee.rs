@@ -9,6 +9,7 @@ pub(crate) mod denial;
 pub(crate) mod descriptor;
 mod emptied;
 pub(crate) mod exec;
+pub(crate) mod fault_action;
 mod go;
 mod held_files;
 mod job_control;
@@ -23,6 +24,7 @@ use std::fs::File;
 use std::hash::{Hash, Hasher as _};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +42,7 @@ use self::crash::{ErrorSignals, Traceback};
 use self::denial::Denial;
 use self::descriptor::{DescriptionId, Descriptions, Poller};
 use self::emptied::EmptiedFile;
+use self::fault_action::FaultAction;
 use self::go::Runtime;
 use self::stdio::Stdio;
 pub use self::stdio::Streams;
@@ -80,6 +83,8 @@ pub(crate) struct Tracee {
     pub(crate) aio: Aio,
     pub(crate) stdio: Stdio,
     pub(crate) may_keep_data: bool,
+    /// As [`Command::append_only`].
+    pub(crate) append_only: Vec<PathBuf>,
     pub(crate) is_test: bool,
     is_container: bool,
     /// The real processor time for which its threads have computed since one was first preempted.
@@ -130,6 +135,7 @@ pub(crate) struct Process {
     /// The virtual time that all its threads have spent at work.
     pub(crate) cpu_clock: Clock,
     pub(crate) vdso: Option<Vdso>,
+    pub(crate) fault_action: FaultAction,
     pub(crate) runtime: Runtime,
     pub(crate) errors: ErrorSignals,
     pub(crate) lineage: Lineage,
@@ -149,6 +155,7 @@ impl Process {
             timers: BTreeMap::new(),
             cpu_clock: Clock::default(),
             vdso: None,
+            fault_action: FaultAction::default(),
             runtime: Runtime::Unknown,
             errors: ErrorSignals::default(),
             lineage: Lineage::default(),
@@ -189,6 +196,7 @@ impl Tracee {
             aio: Aio::default(),
             stdio: Stdio::new(child, command)?,
             may_keep_data: command.may_keep_data,
+            append_only: command.append_only.clone(),
             is_test: command.is_test,
             is_container: command.is_container,
             preempted_for: None,
@@ -438,6 +446,7 @@ impl Tracee {
                 timers,
                 vdso: original.vdso,
                 lineage: original.lineage.child(process, original.pid, cluster.now),
+                fault_action: original.fault_action.inherited(),
                 ..Process::new(pid, status.inner_id())?
             };
             for description in copy.descriptors.values() {
@@ -496,6 +505,7 @@ impl Tracee {
         self.aio.forget(process.pid);
         process.runtime = Runtime::Unknown;
         process.lineage.on_exec(process.pid);
+        process.fault_action.on_exec();
         if let Some(user) = cluster.machines[self.machine].credentials.get_mut(&process.inner_id) {
             user.on_exec();
         }

@@ -176,6 +176,7 @@ impl Tracer {
             dispensable: BTreeSet::new(),
             denied: BTreeSet::new(),
             liberties: BTreeSet::new(),
+            unmodelled: None,
             refusal: None,
             has_met_full_host: false,
             crash_places: BTreeMap::new(),
@@ -542,9 +543,16 @@ impl Tracer {
         }
     }
 
-    /// The first change that an overlay has refused, although the host would allow it.
-    pub fn refusal(&self) -> Option<root::Refusal> {
-        self.cluster.refusal
+    /// Says what has happened to a program that would not on Linux, with the remedy: an overlay has
+    /// refused a change, or a feature is not modelled. After that, a failure shows nothing.
+    pub fn interference(&self) -> Option<String> {
+        let unmodelled = self.cluster.unmodelled.map(|feature| {
+            format!(
+                "a program has used {feature}, which virtual time does not model; test it with \
+                 --backend real"
+            )
+        });
+        self.cluster.refusal.map(|refusal| refusal.to_string()).or(unmodelled)
     }
 
     /// Whether a program has found no space on the disk of the host.

@@ -35,6 +35,8 @@ const CYCLES_FUNCTION: [u8; 16] = [
 const MOVE_TO_RAX: &[u8] = &[0x48, 0xb8];
 const JUMP_TO_RAX: &[u8] = &[0xff, 0xe0];
 
+const SYSCALL: [u8; 2] = [0x0f, 0x05];
+
 /// The vDSO of one process.
 #[derive(Clone, Copy)]
 pub(crate) struct Vdso {
@@ -87,6 +89,13 @@ impl Vdso {
         let target = self.address + offset_of!(Image, text) as u64 + TEXT.cycles;
         let jump = [MOVE_TO_RAX, &target.to_le_bytes()[..], JUMP_TO_RAX].concat();
         sys::write_code(thread, address, &jump).is_ok()
+    }
+
+    /// The address of an instruction `syscall`.
+    pub(crate) fn syscall_instruction(self) -> u64 {
+        let mut pairs = bytemuck::bytes_of(&TEXT).array_windows();
+        let offset = pairs.position(|pair| *pair == SYSCALL).expect("it can ask the tracer");
+        self.address + (offset_of!(Image, text) + offset) as u64
     }
 
     /// The word that it counts up.

@@ -45,7 +45,7 @@ use self::connection::{Connection, Context, Uplink, Written};
 use self::host::Host;
 pub use self::host::{NETMASK, broadcast_address};
 use self::journal::{EntryId, Journal, Obstacle, Path};
-pub use self::mailbox::Received;
+pub use self::mailbox::{Framing, Received};
 pub use self::middlebox::Exchange;
 use self::middlebox::Hold;
 pub use self::options::Options;

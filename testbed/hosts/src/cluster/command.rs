@@ -51,8 +51,6 @@ pub(super) fn start(
     if layout.scenario().templates().is_some() {
         environment
             .push((quiet::VARIABLE.to_owned(), quiet::install(layout)?.display().to_string()));
-        let output_dir = layout.seen_dir(Endpoint::Clients);
-        environment.push(("ANTITHESIS_OUTPUT_DIR".to_owned(), output_dir.display().to_string()));
     }
 
     let words = match layout.scenario().command().and_then(|command| command.built.as_ref()) {

@@ -1,54 +1,79 @@
-//! The files to which the Antithesis SDKs write the assertions of programs.
+//! The files to which programs write assertions in the format of Antithesis.
 //!
-//! Most SDKs empty their file when they start. So each program has its own, and it is read before
-//! the program starts again. No fault of a disk affects it.
+//! Each program has its own for its SDK, which its children inherit. Each host has one more for the
+//! programs without an SDK. Older SDKs empty their file whenever a process starts. In virtual time
+//! that has no effect, and in real time the next process gets another file. No fault of a disk
+//! affects any of them.
+
+#[cfg(target_os = "linux")]
+pub(super) mod rotation;
 
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use testbed::cluster::Endpoint;
-use testbed::run::assertions::Assertions;
+use testbed::run::assertions::{Assertions, VARIABLE};
 
-use super::confined::Dir;
-pub(crate) use super::layout::ASSERTIONS_SUFFIX as SUFFIX;
 use super::layout::Layout;
+pub(crate) use super::layout::{ASSERTIONS_BY_HAND as BY_HAND, ASSERTIONS_SUFFIX as SUFFIX};
 
-/// Adds the assertions in a file, and removes it. Only a program with an SDK creates one.
-pub(crate) fn take(assertions: &mut Assertions, program: &str, path: &Path) {
-    if let Ok(file) = File::open(path) {
-        assertions.read(program, BufReader::new(file));
-        let _ = remove(path); // To read it twice would change nothing.
+/// The environment variable with the directory of [`BY_HAND`].
+const DIRECTORY_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
+
+/// Where a program writes assertions, as it sees the paths.
+pub(crate) struct Outputs {
+    dir: PathBuf,
+    of_sdk: Option<PathBuf>,
+}
+
+impl Outputs {
+    /// Prepares the start of a program. `name` is that of the file of its SDK, if it gets one.
+    pub(crate) fn prepare(layout: &Layout, host: Endpoint, name: Option<&str>) -> Self {
+        if let Some(name) = name {
+            search_logs(layout, host);
+            read(layout, host, name);
+        }
+
+        let dir = layout.seen_dir(host);
+        Self { of_sdk: name.map(|name| dir.join(name)), dir }
+    }
+
+    /// The variables of the program. They override the user's, or its assertions would be lost.
+    pub(crate) fn variables(&self) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+        let of_sdk = self.of_sdk.iter().map(|file| (VARIABLE, file));
+        of_sdk.chain([(DIRECTORY_VARIABLE, &self.dir)])
+    }
+
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
+        self.of_sdk.iter().cloned().chain([self.dir.join(BY_HAND)]).collect()
     }
 }
 
-/// Removes a file from the directory of a host, which is an entry of the sandbox.
-fn remove(path: &Path) -> Option<()> {
-    let dir = path.parent()?;
-    Dir::root(dir.parent()?).ok()?.descend(dir).ok()?.remove(path.file_name()?).ok()
+/// Adds the assertions in a file of a host, if it exists. To read it twice changes nothing.
+fn read(layout: &Layout, host: Endpoint, name: impl AsRef<Path>) {
+    let path = layout.dir(host).join(name);
+    if path.is_file()
+        && let Ok(file) = File::open(path)
+    {
+        layout.assertions.lock().read(&host.to_string(), BufReader::new(file));
+    }
 }
 
-/// Prepares the start of a program whose file has this name. Returns the path of the file, as the
-/// program sees it.
-pub(crate) fn renew(layout: &Layout, host: Endpoint, name: &str) -> PathBuf {
+/// Adds all that the programs of a host have asserted and logged so far.
+pub(crate) fn read_all(layout: &Layout, host: Endpoint) {
     search_logs(layout, host);
-    take(&mut layout.assertions.lock(), &host.to_string(), &layout.dir(host).join(name));
-    layout.seen_dir(host).join(name)
+    for path in files(layout, host, SUFFIX) {
+        read(layout, host, path);
+    }
+    read(layout, host, BY_HAND);
 }
 
 /// All assertions of a cluster whose run is over, with those about its logs.
 pub(crate) fn collect(layout: &Layout) -> Assertions {
     for host in layout.hosts().chain([Endpoint::Clients]) {
-        search_logs(layout, host);
-        for path in files(layout, host, SUFFIX) {
-            take(&mut layout.assertions.lock(), &host.to_string(), &path);
-        }
+        read_all(layout, host);
     }
-
-    // Test commands without an SDK append to this file in `ANTITHESIS_OUTPUT_DIR`.
-    let by_hand = layout.dir(Endpoint::Clients).join("sdk.jsonl");
-    take(&mut layout.assertions.lock(), &Endpoint::Clients.to_string(), &by_hand);
-
     std::mem::take(&mut *layout.assertions.lock())
 }
 

@@ -25,7 +25,7 @@ use testbed::spec::scenario::{CrashState, DiskFault, FilePattern, Scenario};
 use testbed::spec::system::DiskModel;
 use testbed::units::HumanDuration;
 use tokio::time::sleep;
-use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, Survival};
+use tracer::{BitFlip, Disk, DiskConfig, DiskFailure, Loss, Spared, Survival};
 
 use self::report::Report;
 use super::confined::Dir;
@@ -358,12 +358,20 @@ impl Disks {
         std::mem::take(&mut *self.report.lock()).complete(result);
 
         for (host, HostDisk { disk, .. }) in &self.hosts {
-            for file in disk.spared_files() {
-                let what = format!(
-                    "a power loss has spared {} on {host}, since the disk cannot follow so many \
-                     unsynced bytes; test with smaller files",
-                    printable(&file.to_string_lossy())
-                );
+            for spared in disk.spared() {
+                let what = match spared {
+                    Spared::Content(file) => format!(
+                        "a power loss has spared {} on {host}, since the disk cannot follow its \
+                         unsynced changes: they are too many, or of an unusual kind; test with \
+                         smaller files, and with plain writes",
+                        printable(&file.to_string_lossy())
+                    ),
+                    Spared::Names => format!(
+                        "a power loss has spared creations, renames or removals on {host}, since \
+                         the disk cannot follow them: they are too many, or of an unusual kind; \
+                         test with fewer files, and with plain names in one directory tree"
+                    ),
+                };
                 result.failures.push(Failure::new(Kind::OutOfReach, what));
             }
         }

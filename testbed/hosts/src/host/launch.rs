@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use testbed::cluster::Endpoint;
-use testbed::run::assertions::VARIABLE;
 use testbed::spec::system::NodeCommand;
 use testbed::workload::shell_line;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -308,9 +307,10 @@ impl NativeProcess {
             | Purpose::Helper { .. } => layout.shell(&script),
         };
 
-        if let Some(name) = purpose.assertions_file() {
-            command.env(VARIABLE, assertions::renew(layout, host, &name));
-        }
+        #[cfg(target_os = "linux")]
+        assertions::rotation::watch(&layout.dir(host))?;
+        let outputs =
+            assertions::Outputs::prepare(layout, host, purpose.assertions_file().as_deref());
 
         // Through a descriptor of the host's /dev/null, root could change that file.
         let (no_input, _) = io::pipe()?;
@@ -335,6 +335,7 @@ impl NativeProcess {
             }
         };
 
+        command.envs(outputs.variables());
         confine(&mut command)?;
         let log = Log::rest_of(&log)?;
         Ok(Self {

@@ -54,6 +54,9 @@ const DATA: &str = "data";
 /// The end of the name of a file with the assertions of a program.
 pub(crate) const ASSERTIONS_SUFFIX: &str = ".assertions";
 
+/// The file to which the programs of a host write assertions without an SDK.
+pub(crate) const ASSERTIONS_BY_HAND: &str = "sdk.jsonl";
+
 /// Environment variable by which the program knows that it has started itself again.
 pub(crate) const STAGE: &str = "SPLITBRAIN_STAGE";
 
@@ -324,7 +327,9 @@ impl Layout {
         let is_of_runner = |path: &Path| {
             let name = path.strip_prefix(&dir).unwrap_or(path).to_string_lossy();
             let is_log = name.starts_with(&format!("{host}-")) && name.ends_with(".log");
-            name.ends_with(ASSERTIONS_SUFFIX) || (host == Endpoint::Clients && is_log)
+            name.ends_with(ASSERTIONS_SUFFIX)
+                || name == ASSERTIONS_BY_HAND
+                || (host == Endpoint::Clients && is_log)
         };
         Listing::of(&dir, |path| skipped.iter().any(|other| other == path) || is_of_runner(path))
     }

@@ -138,7 +138,7 @@ impl Hosts for RoutedHosts {
         self.machines.kill(host)?;
 
         // Its assertions are among its data, which a fault may replace next.
-        assertions::renew(self.layout(), host, assertions::SUFFIX);
+        assertions::read_all(self.layout(), host);
         Ok(())
     }
 

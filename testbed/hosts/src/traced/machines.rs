@@ -15,9 +15,7 @@ use testbed::cluster::{
 };
 use testbed::interrupt;
 use testbed::run::Aside;
-use testbed::run::assertions::VARIABLE;
-use testbed::run::result::Exit;
-use testbed::run::result::{Failure, Kind};
+use testbed::run::result::{Exit, Failure, Kind};
 use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
@@ -108,7 +106,7 @@ fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     }
 
     let mut exempt = layout.outputs(node);
-    exempt.push(root.join(assertions::SUFFIX));
+    exempt.extend([assertions::SUFFIX, assertions::BY_HAND].map(|name| root.join(name)));
     for server in layout.servers(node) {
         let asserted = Purpose::Server { name: server.name }.assertions_file();
         exempt.extend(asserted.map(|name| root.join(name)));
@@ -208,11 +206,14 @@ impl Machines {
 
         let is_tested = job.is_server() || job.is_command();
         command.hook = is_tested.then(|| self.points.hook(at));
-        if let Some(name) = job.purpose.assertions_file() {
-            let path = assertions::renew(&self.layout, at, &name);
-            command.environment.retain(|(name, _)| name != VARIABLE);
-            command.environment.push((VARIABLE.into(), path.into()));
+
+        let file = job.purpose.assertions_file();
+        let outputs = assertions::Outputs::prepare(&self.layout, at, file.as_deref());
+        for (variable, path) in outputs.variables() {
+            command.environment.retain(|(name, _)| name != variable);
+            command.environment.push((variable.into(), path.into()));
         }
+        command.append_only = outputs.files();
 
         let mut driver = self.driver.get();
         if let Some(pattern) = driver.until_line.clone().filter(|_| is_tested) {

@@ -236,7 +236,7 @@ fn add_records(backend: &Virtual, machines: &Machines, mut inputs: Inputs, resul
     result.claims.append(&mut driver.exits);
     result.wire = driver.take_wire(machines.layout());
     result.has_contact = Some(result.wire.times_of_clients().next().is_some());
-    result.interference = driver.tracer.refusal().map(|refusal| refusal.to_string());
+    result.interference = driver.tracer.interference();
     result.denied = driver.tracer.all_denied();
     result.liberties = driver.tracer.liberties().iter().map(ToString::to_string).collect();
     result.shortage = driver.tracer.has_met_full_host().then(shortage::full_disk);

@@ -15,6 +15,7 @@ use rustix::fs::{SeekFrom, seek};
 use super::change::{Cause, Change, Edit, PAGE, WHOLE_FILE, tears, whole_pages};
 use super::crash::Survival;
 use super::journal::Journal;
+use super::loss::Spared;
 use super::names::{Entry, NameChange, NameLog, RemovedFile};
 use super::outside::Outside;
 use super::shadow::{ChangedPage, Shadow};
@@ -64,7 +65,7 @@ pub(super) enum Unfollowed {
     TooManyNames,
     #[error("a file was changed while it was unreadable, or a write to a mapped file has failed")]
     Content,
-    #[error("a special or unreadable file was removed; keep only ordinary files there")]
+    #[error("an unreadable file was removed, or a file was moved in from elsewhere")]
     Name,
 }
 
@@ -158,10 +159,12 @@ pub(crate) struct Cache {
     pub(super) failed_sync: Option<FailedSync>,
     /// The first change that has become durable only because the disk could not follow it.
     pub(super) unfollowed: Option<Unfollowed>,
-    /// The files that were written back for lack of memory and not synced since, with that time.
-    pub(super) overflowed: BTreeMap<Serial, Duration>,
+    /// The files that were written back for such a reason and not synced since, with that time.
+    pub(super) written_early: BTreeMap<Serial, Duration>,
+    /// The same for the names.
+    pub(super) names_written_early: Option<Duration>,
     /// Those of them that a power loss has met.
-    pub(super) spared: BTreeSet<PathBuf>,
+    pub(super) spared: BTreeSet<Spared>,
     pub(super) now: Duration,
 }
 
@@ -190,7 +193,8 @@ impl Cache {
             background: Vec::new(),
             failed_sync: None,
             unfollowed: None,
-            overflowed: BTreeMap::new(),
+            written_early: BTreeMap::new(),
+            names_written_early: None,
             spared: BTreeSet::new(),
             now: Duration::ZERO,
         }
@@ -211,6 +215,11 @@ impl Cache {
 
     pub(super) fn has_failed(&self, failure: DiskFailure) -> bool {
         self.armed.get(&failure).is_some_and(|armed| armed.triggered_at.is_some())
+    }
+
+    /// Whether a sync has failed since that was armed.
+    pub(crate) fn has_failed_sync(&self) -> bool {
+        self.has_failed(DiskFailure::FailedSync)
     }
 
     /// Triggers a failure. Returns `false` if it is not armed.
@@ -318,11 +327,8 @@ impl Cache {
         let fits = !is_huge && destroyed.end - destroyed.start < self.memory_max() as u64;
         let old_bytes = if fits { file.read(destroyed) } else { None };
         let Some(old_bytes) = old_bytes else {
-            if fits {
-                self.note_unfollowed(Unfollowed::Content);
-            } else {
-                self.note_overflow(file.serial);
-            }
+            let why = if fits { Unfollowed::Content } else { Unfollowed::TooManyBytes };
+            self.note_written_early(file.serial, why);
             self.commit_journal(self.sequence);
             self.drop_log(file.serial);
             return false;
@@ -336,8 +342,9 @@ impl Cache {
     fn log(&mut self, file: Serial, edit: Edit, cause: Cause, old_size: u64, old_bytes: Vec<u8>) {
         self.note_failed_change(file, old_size);
 
-        // Somebody else has changed the file, so its earlier changes cannot be undone any more.
+        // The disk has missed a change, so the earlier ones cannot be undone any more.
         if self.logs.get(&file).is_some_and(|log| !log.explains(old_size)) {
+            self.note_written_early(file, Unfollowed::Content);
             self.drop_log(file);
         }
 
@@ -388,14 +395,15 @@ impl Cache {
             let ages =
                 self.logs.iter().filter_map(|(file, log)| Some((log.oldest()?.sequence, *file)));
             let Some((first, file)) = ages.min() else { return };
-            self.note_overflow(file);
+            self.note_written_early(file, Unfollowed::TooManyBytes);
             self.commit_where(u64::MAX, |oldest| oldest.sequence == first);
         }
     }
 
-    fn note_overflow(&mut self, file: Serial) {
-        self.note_unfollowed(Unfollowed::TooManyBytes);
-        self.overflowed.insert(file, self.now);
+    /// Notes that changes of a file become durable only because the disk cannot follow them.
+    pub(super) fn note_written_early(&mut self, file: Serial, why: Unfollowed) {
+        self.note_unfollowed(why);
+        self.written_early.insert(file, self.now);
     }
 
     /// Notes that a program can change a file through a mapping.
@@ -412,7 +420,7 @@ impl Cache {
         if let Some(reader) = file.reopen() {
             self.shadows.insert(file.serial, Shadow::new(reader));
         } else {
-            self.note_unfollowed(Unfollowed::Content);
+            self.note_written_early(file.serial, Unfollowed::Content);
         }
     }
 
@@ -472,6 +480,7 @@ impl Cache {
         if let Some(last) = self.names.trim(self.limit_factor()) {
             self.note_unfollowed(Unfollowed::TooManyNames);
             self.commit_journal(last);
+            self.names_written_early = Some(self.now);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::change::PAGE;
 use super::confined::{check_links, check_root, resolve};
 use super::crash::{Crash, Survival};
 use super::journal::Journal;
-use super::loss::{BitFlip, Loss};
+use super::loss::{BitFlip, Loss, Spared};
 use crate::inodes::FileId;
 use crate::sys::path_of;
 
@@ -85,7 +85,8 @@ impl Cache {
 
         let mut logs = std::mem::take(&mut self.logs);
         let mut names = std::mem::take(&mut self.names);
-        let overflowed = std::mem::take(&mut self.overflowed);
+        let written_early = std::mem::take(&mut self.written_early);
+        self.spared.extend(self.names_written_early.take().map(|_| Spared::Names));
         self.memory = 0;
 
         // A log knows neither a path, which may change, nor a descriptor, of which there are few.
@@ -98,7 +99,7 @@ impl Cache {
             });
         }
 
-        // Only files that still exist take part, and only if nobody else has changed them.
+        // Only files that still exist take part, and only if the disk has seen all changes.
         let mut undoable = BTreeMap::new();
         let mut changed = Vec::new();
         for file in files {
@@ -106,8 +107,8 @@ impl Cache {
             else {
                 continue;
             };
-            if overflowed.contains_key(&inode.serial) {
-                self.spared.insert(file.name.clone());
+            if written_early.contains_key(&inode.serial) {
+                self.spared.insert(Spared::Content(file.name.clone()));
             }
 
             if let Some(mut log) = logs.remove(&inode.serial) {
@@ -117,6 +118,8 @@ impl Cache {
                 if log.explains(file.metadata.len()) {
                     undoable.insert(inode.serial, log);
                     changed.push((inode.serial, file));
+                } else {
+                    self.spared.insert(Spared::Content(file.name));
                 }
             }
         }

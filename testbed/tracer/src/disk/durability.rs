@@ -10,10 +10,11 @@ use rand::RngExt as _;
 use rustix::fs::{FileType, fstat};
 
 use super::cache::{Cache, DiskFailure, FailedSync, OpenFile, Unfollowed};
-use super::change::Change;
+use super::change::{Change, WHOLE_FILE};
+use super::journal::COMMIT_INTERVAL;
 use super::names::NameLog;
 use super::sync::{BackgroundSync, PendingSync, SyncKind, SyncResult};
-use super::undo::UndoLog;
+use super::undo::{DURABLE_MAX, UndoLog};
 use crate::inodes::Serial;
 
 /// Duration of a sync. If it took no time, no fault could fall between an early acknowledgement and
@@ -44,6 +45,9 @@ impl Cache {
             return;
         }
 
+        if self.has_journal() {
+            self.names_written_early.take_if(|time| *time + COMMIT_INTERVAL <= now);
+        }
         if self.journal.is_due(now) {
             self.commit_journal(self.sequence);
         }
@@ -66,7 +70,8 @@ impl Cache {
     fn expire(&mut self, has_expired: impl Fn(Duration) -> bool) {
         self.commit_where(u64::MAX, |oldest| has_expired(oldest.time));
         self.names.commit(|entry| has_expired(entry.time));
-        self.overflowed.retain(|_, time| !has_expired(*time));
+        self.written_early.retain(|_, time| !has_expired(*time));
+        self.names_written_early.take_if(|time| has_expired(*time));
     }
 
     /// Looks for stores, and offers the last of them to a torn write.
@@ -79,6 +84,14 @@ impl Cache {
     }
 
     /// Makes a file durable as it is, for a change that cannot be followed.
+    pub(crate) fn give_up_content(&mut self, file: Serial) {
+        if self.is_tracking {
+            self.note_written_early(file, Unfollowed::Content);
+        }
+        self.write_back(file);
+    }
+
+    /// The same for a change from another machine, which bypasses the cache.
     pub(crate) fn write_back(&mut self, file: Serial) {
         self.drop_log(file);
         if let Some(shadow) = self.shadows.get_mut(&file) {
@@ -98,13 +111,20 @@ impl Cache {
 
     /// Makes all names durable as they are, for a change that cannot be followed.
     pub(crate) fn give_up_names(&mut self) {
+        self.write_back_names();
+        self.names_written_early = self.is_tracking.then_some(self.now);
+    }
+
+    /// The same for a change from another machine.
+    pub(crate) fn write_back_names(&mut self) {
         if self.is_tracking {
             self.note_unfollowed(Unfollowed::Name);
         }
-        self.write_back_names();
+        self.commit_names();
     }
 
-    fn write_back_names(&mut self) {
+    fn commit_names(&mut self) {
+        self.names_written_early = None;
         self.names = NameLog::default();
         self.commit_journal(self.sequence);
     }
@@ -114,8 +134,8 @@ impl Cache {
         self.find_all_stores();
         self.shadows.clear();
         self.commit_where(u64::MAX, |_| true);
-        self.overflowed.clear();
-        self.write_back_names();
+        self.written_early.clear();
+        self.commit_names();
     }
 
     /// Makes changes up to a sequence number durable, in the files whose oldest one is selected.
@@ -248,7 +268,8 @@ impl Cache {
             self.commit_where(last, |_| true);
             self.names.commit_until(last);
             self.commit_journal(last);
-            self.overflowed.retain(|_, time| *time > began);
+            self.written_early.retain(|_, time| *time > began);
+            self.names_written_early.take_if(|time| *time <= began);
             return Ok(());
         };
 
@@ -277,12 +298,17 @@ impl Cache {
                 self.memory -= freed;
             } else {
                 self.memory -= log.commit_range(last, &range);
+                if log.durable_changes() > DURABLE_MAX {
+                    self.memory -= log.commit(last);
+                    self.written_early.insert(file.serial, self.now);
+                }
             }
         }
 
         // ext4 commits for every directory, but for a file only if it has metadata to save.
         if self.journal.is_needed_by(file.serial, kind) || is_directory(file) {
             self.commit_journal(last);
+            self.names_written_early.take_if(|time| *time <= began);
         }
         if fails {
             self.failed_sync =
@@ -300,7 +326,9 @@ impl Cache {
 
         self.flush_drive(last);
         self.end_transfers(|transfer| transfer.sequence <= last);
-        self.overflowed.retain(|other, time| *other != file.serial || *time > began);
+        if range == WHOLE_FILE {
+            self.written_early.retain(|other, time| *other != file.serial || *time > began);
+        }
         Ok(())
     }
 }

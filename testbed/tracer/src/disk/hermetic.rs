@@ -14,10 +14,10 @@ use super::cache::{Cache, Unfollowed};
 use crate::inodes::Serial;
 
 /// How much larger the log of names may grow than that of an ordinary disk.
-const LIMIT_FACTOR: usize = 32;
+const LIMIT_FACTOR: usize = 4;
 
-/// The permissions of all files and directories after a power loss. The disk does not follow
-/// `chmod`, so it does not know the durable ones.
+/// The permissions of all files and directories after a power loss. They could otherwise hold
+/// data.
 const MODE: u32 = 0o700;
 
 impl Cache {

@@ -12,7 +12,7 @@ use super::sync::SyncKind;
 use crate::inodes::Serial;
 
 /// ext4's `commit=5`: the age of the oldest entry at which the journal commits by itself.
-const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The metadata of all files. The entries themselves are in the undo logs.
 #[derive(Debug, Default)]

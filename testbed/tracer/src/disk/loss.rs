@@ -31,6 +31,19 @@ pub enum LossKind {
     Removal,
     /// The file was renamed to this path.
     Rename(PathBuf),
+    /// The file has swapped names with this one.
+    Exchange(PathBuf),
+    /// The permissions or the times of the file were set.
+    Attributes,
+}
+
+/// Unsynced changes that have survived a power loss, because the disk could not follow them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Spared {
+    /// Those of the content of this file.
+    Content(PathBuf),
+    /// Creations, renames or removals.
+    Names,
 }
 
 /// Position of a flipped bit.
@@ -57,6 +70,10 @@ impl fmt::Display for Loss {
             LossKind::Creation => write!(f, "the creation of {file}"),
             LossKind::Removal => write!(f, "the removal of {file}"),
             LossKind::Rename(to) => write!(f, "the renaming of {file} to {}", to.display()),
+            LossKind::Exchange(other) => {
+                write!(f, "the exchange of {file} and {}", other.display())
+            }
+            LossKind::Attributes => write!(f, "the new permissions or times of {file}"),
         }
     }
 }

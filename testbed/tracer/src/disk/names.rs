@@ -1,22 +1,23 @@
-//! The undo log of creations, renames and removals.
+//! The undo log of creations, renames and removals, and of the attributes that programs set.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{AtFlags, CWD, linkat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, RenameFlags, linkat, mknodat, renameat_with};
 
 use super::confined::resolve;
 use super::loss::{Loss, LossKind};
-use crate::inodes::{FileId, Inodes, Serial};
+use crate::inodes::{FileId, Inodes, Serial, Times};
 use crate::sys::path_of;
 
 /// Maximum number of changes, and of removed files, each of which needs a descriptor. Beyond that,
 /// the oldest changes become durable, as when a journal is full.
-const CHANGES_MAX: usize = 1024;
-const REMOVED_FILES_MAX: usize = 32;
+pub(super) const CHANGES_MAX: usize = 8192;
+pub(super) const REMOVED_FILES_MAX: usize = 256;
 
 /// What is needed to bring back something that was removed.
 #[derive(Debug)]
@@ -24,16 +25,22 @@ pub(crate) enum RemovedFile {
     File(File),
     Directory(Permissions),
     Symlink(PathBuf),
+    /// A socket or a FIFO, with its type and its permissions.
+    Special {
+        mode: u32,
+    },
 }
 
 impl RemovedFile {
-    /// Saves what is at a path. `None` if there is nothing, or a special file.
+    /// Saves what is at a path. `None` if there is nothing, or an unreadable file.
     pub(super) fn save(path: &Path) -> Option<Self> {
         let metadata = fs::symlink_metadata(path).ok()?;
         if metadata.is_file() {
             File::open(path).ok().map(Self::File)
         } else if metadata.is_dir() {
             Some(Self::Directory(metadata.permissions()))
+        } else if metadata.file_type().is_socket() || metadata.file_type().is_fifo() {
+            Some(Self::Special { mode: metadata.mode() })
         } else {
             fs::read_link(path).ok().map(Self::Symlink)
         }
@@ -53,22 +60,48 @@ impl RemovedFile {
                 fs::set_permissions(path, permissions)
             }
             Self::Symlink(target) => std::os::unix::fs::symlink(target, path),
+            Self::Special { mode } => {
+                Ok(mknodat(CWD, path, FileType::from_raw_mode(mode), Mode::from_raw_mode(mode), 0)?)
+            }
         }
     }
 }
 
-/// A change of a directory. Paths are relative to the disk's directory.
+/// A change of a directory, or of the attributes of a file in one. Paths are relative to the disk's
+/// directory.
 #[derive(Debug)]
 pub(crate) enum NameChange {
-    Create { path: PathBuf },
-    Remove { path: PathBuf, removed: RemovedFile },
-    Rename { from: PathBuf, to: PathBuf, replaced: Option<RemovedFile> },
+    Create {
+        path: PathBuf,
+    },
+    Remove {
+        path: PathBuf,
+        removed: RemovedFile,
+    },
+    Rename {
+        from: PathBuf,
+        to: PathBuf,
+        replaced: Option<RemovedFile>,
+    },
+    Exchange {
+        one: PathBuf,
+        other: PathBuf,
+    },
+    /// It has the permissions and the times from before the change.
+    Attributes {
+        path: PathBuf,
+        permissions: Permissions,
+        times: Times,
+    },
 }
 
 impl NameChange {
     fn paths(&self) -> Vec<&Path> {
         match self {
-            Self::Create { path } | Self::Remove { path, .. } => vec![path],
+            Self::Create { path } | Self::Remove { path, .. } | Self::Attributes { path, .. } => {
+                vec![path]
+            }
+            Self::Exchange { one, other } => vec![one, other],
             Self::Rename { from, to, .. } => vec![from, to],
         }
     }
@@ -89,7 +122,7 @@ impl NameChange {
 pub(super) struct Entry {
     pub(super) sequence: u64,
     pub(super) time: Duration,
-    /// The directories whose sync makes the change durable.
+    /// The directories whose sync makes the change durable. For attributes, that is the file.
     pub(super) directories: Vec<Serial>,
     pub(super) change: NameChange,
 }
@@ -131,7 +164,25 @@ impl Entry {
                 }
                 Some(Loss::new(from, LossKind::Rename(to), self.time))
             }
-            NameChange::Remove { .. } | NameChange::Rename { .. } => None,
+            NameChange::Exchange { one, other }
+                if metadata(&one).is_some() && metadata(&other).is_some() =>
+            {
+                renameat_with(CWD, root.join(&one), CWD, root.join(&other), RenameFlags::EXCHANGE)?;
+                Some(Loss::new(one, LossKind::Exchange(other), self.time))
+            }
+            NameChange::Attributes { path, permissions, times } => {
+                let Some(file) = metadata(&path) else { return Ok(None) };
+                if !file.is_symlink() {
+                    fs::set_permissions(root.join(&path), permissions)?;
+                }
+                if let Some(inode) = inodes.get_mut(FileId::of(&file)) {
+                    inode.times = times;
+                }
+                Some(Loss::new(path, LossKind::Attributes, self.time))
+            }
+            NameChange::Remove { .. } | NameChange::Rename { .. } | NameChange::Exchange { .. } => {
+                None
+            }
         })
     }
 }
@@ -148,9 +199,12 @@ impl NameLog {
     /// Makes the oldest changes durable, until the log is within a multiple of its limits. Returns
     /// the sequence number of the last of them.
     pub(super) fn trim(&mut self, factor: usize) -> Option<u64> {
+        // Only the newest change can have added a file.
+        let has_new_file = self.0.back().is_some_and(|entry| entry.change.removed_file().is_some());
+
         let mut last = None;
         while self.0.len() > CHANGES_MAX * factor
-            || self.removed_files().count() > REMOVED_FILES_MAX * factor
+            || (has_new_file && self.removed_files().count() > REMOVED_FILES_MAX * factor)
         {
             last = self.0.pop_front().map(|entry| entry.sequence);
         }
@@ -186,7 +240,10 @@ impl NameLog {
 
             let paths = self.0[index].change.paths();
             if is_covered(&self.0[index]) || paths.iter().any(is_needed) {
-                durable.extend(paths.into_iter().map(Path::to_owned));
+                // Attributes belong to the file, whichever name it has.
+                if !matches!(self.0[index].change, NameChange::Attributes { .. }) {
+                    durable.extend(paths.into_iter().map(Path::to_owned));
+                }
                 self.0.remove(index);
             }
         }

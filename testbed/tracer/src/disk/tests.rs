@@ -297,7 +297,7 @@ fn large_overwrites_are_lost_and_take_bounded_memory() {
 
     fixture.lose_power();
     assert!(fixture.read("log") == old);
-    assert!(fixture.disk.spared_files().is_empty());
+    assert!(fixture.disk.spared().is_empty());
 }
 
 #[test]

@@ -16,7 +16,7 @@ const UNWRITTEN_MAX: usize = 1024;
 
 /// Maximum number of durable changes that wait in a log behind an unsynced one. Each sync of a
 /// range goes through them. Beyond that, the file is written back.
-const DURABLE_MAX: usize = 1024;
+pub(super) const DURABLE_MAX: usize = 8192;
 
 /// A page whose write-back has failed. Linux marks it clean, so no later sync writes it.
 #[derive(Debug)]
@@ -223,16 +223,15 @@ impl UndoLog {
     /// Like [`commit`](Self::commit), but only for the size and for the pages of a range.
     pub(super) fn commit_range(&mut self, last: u64, range: &Range<u64>) -> usize {
         let pages = whole_pages(range);
-        let mut durable = 0;
         for change in self.changes.iter_mut().take_while(|change| change.sequence <= last) {
             change.is_durable |= change.written().is_none_or(|write| pages.contains(&write.start));
-            durable += usize::from(change.is_durable);
-        }
-
-        if durable > DURABLE_MAX {
-            return self.commit(last);
         }
         self.commit_while(|change| change.is_durable)
+    }
+
+    /// The number of durable changes that wait behind an unsynced one.
+    pub(super) fn durable_changes(&self) -> usize {
+        self.changes.iter().filter(|change| change.is_durable).count()
     }
 
     /// Makes the oldest changes durable while they are covered. Returns the freed memory.

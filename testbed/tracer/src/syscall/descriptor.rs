@@ -3,9 +3,11 @@
 
 use nix::libc;
 
-use super::file;
+use super::{file, socket};
 use crate::abi::Fd;
 use crate::call::{Call, Handled, Outcome};
+
+const F_SETOWN_EX: i32 = 15;
 
 /// The commands of `fcntl` that need a stop.
 pub(super) const COMMANDS: &[i32] = &[
@@ -17,6 +19,8 @@ pub(super) const COMMANDS: &[i32] = &[
     libc::F_OFD_GETLK,
     libc::F_OFD_SETLK,
     libc::F_OFD_SETLKW,
+    libc::F_SETOWN,
+    F_SETOWN_EX,
 ];
 
 pub(super) fn close(call: &mut Call, fd: Fd) -> Handled {
@@ -69,6 +73,7 @@ pub(super) fn dup(call: &mut Call, old: Fd) -> Handled {
 pub(super) fn fcntl(call: &mut Call, fd: Fd, command: i32, argument: u64) -> Handled {
     match command {
         libc::F_DUPFD | libc::F_DUPFD_CLOEXEC => dup(call, fd),
+        libc::F_SETOWN | F_SETOWN_EX => socket::set_owner(call, fd),
         _ if COMMANDS.contains(&command) => file::lock_range(call, fd, command, argument),
         _ => Ok(Outcome::Pass),
     }

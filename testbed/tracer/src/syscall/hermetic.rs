@@ -24,7 +24,6 @@ const DESCRIPTOR_COMMANDS: &[i32] = &[
     libc::F_GETFL,
     libc::F_SETFL,
     libc::F_GETOWN,
-    libc::F_SETOWN,
     libc::F_GETPIPE_SZ,
     libc::F_SETPIPE_SZ,
     libc::F_GET_SEALS,

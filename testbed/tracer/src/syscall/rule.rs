@@ -19,6 +19,8 @@ pub(super) enum Rule {
     Pass,
     /// The call is refused with an error that programs expect and handle.
     Fail(Errno),
+    /// The call fails, which programs do not expect. The text names it in a message.
+    Unmodelled(&'static str),
 }
 
 pub(super) struct Emulation {

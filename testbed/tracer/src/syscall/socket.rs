@@ -38,7 +38,7 @@ use world::network::{Family, Protocol, SocketError, SocketId, TcpState};
 
 use self::address::Address;
 use self::endpoint::{Endpoint, Kind};
-pub(super) use self::ioctl::{REQUESTS, ioctl};
+pub(super) use self::ioctl::{REQUESTS, ioctl, set_owner};
 pub(super) use self::message::Header;
 pub(super) use self::options::{getsockopt, setsockopt};
 pub(super) use self::receive::{read, recvfrom, recvmmsg, recvmsg};
@@ -113,7 +113,14 @@ pub(super) fn bind(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) -> Ha
             if call.tracee.is_test && call.network().needs_reuse(socket, address) {
                 return Err(Errno::EADDRINUSE.into());
             }
-            call.network().bind(socket, address)?;
+
+            let bound = call.network().bind(socket, address);
+            if matches!(bound, Err(SocketError::AddressNotAvailable))
+                && options::binds_freely(call.network().options(socket))
+            {
+                call.note_unmodelled("an address that its machine does not have (IP_FREEBIND)");
+            }
+            bound?;
         }
         Kind::Netlink => {}
         Kind::Kernel(_) => unix::bind(call, &address)?,

@@ -10,7 +10,7 @@ use nix::libc;
 use syscalls::Sysno;
 
 use super::rule::Condition::{HasAnyOf, IsOneOf};
-use super::rule::Rule::{self, Fail, Pass};
+use super::rule::Rule::{self, Fail, Pass, Unmodelled};
 use super::rule::{emulate, emulate_if, emulate_in_image};
 use super::user::{Group, User};
 
@@ -18,8 +18,8 @@ pub(super) fn rule(call: Sysno) -> Rule {
     use Sysno::*;
 
     use super::{
-        descriptor, epoll, file, futex, io, ipc, machine, pipe, poll, process, random, signal,
-        socket, time, timer, user,
+        counter, descriptor, epoll, file, futex, io, ipc, machine, pipe, poll, process, random,
+        signal, socket, time, timer, user,
     };
 
     match call {
@@ -28,6 +28,8 @@ pub(super) fn rule(call: Sysno) -> Rule {
         gettimeofday => emulate(time::gettimeofday),
         time => emulate(time::time),
         times => emulate(time::times),
+        adjtimex => emulate(time::adjtimex),
+        clock_adjtime => emulate(time::clock_adjtime),
         getrusage => emulate(time::getrusage),
         nanosleep => emulate(time::nanosleep),
         clock_nanosleep => emulate(time::clock_nanosleep),
@@ -97,7 +99,10 @@ pub(super) fn rule(call: Sysno) -> Rule {
         rt_sigsuspend => emulate(signal::rt_sigsuspend),
         rt_sigtimedwait => emulate(signal::rt_sigtimedwait),
         signalfd | signalfd4 => emulate(signal::signalfd),
-        rt_sigaction | rt_sigprocmask | rt_sigreturn | rt_sigpending | sigaltstack => Pass,
+        rt_sigaction => {
+            emulate_if(counter::rt_sigaction, [IsOneOf { argument: 0, values: &[libc::SIGSEGV] }])
+        }
+        rt_sigprocmask | rt_sigreturn | rt_sigpending | sigaltstack => Pass,
 
         // Memory.
         mmap => emulate_if(
@@ -107,8 +112,11 @@ pub(super) fn rule(call: Sysno) -> Rule {
                 HasAnyOf { argument: 3, bits: libc::MAP_SHARED },
             ],
         ),
-        brk | munmap | mremap | mprotect | madvise | mincore | membarrier | mlock | mlock2
-        | munlock | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
+        madvise => {
+            emulate_if(file::madvise, [IsOneOf { argument: 2, values: &[libc::MADV_REMOVE] }])
+        }
+        brk | munmap | mremap | mprotect | mincore | membarrier | mlock | mlock2 | munlock
+        | mlockall | munlockall | mbind | get_mempolicy | set_mempolicy | pkey_alloc
         | pkey_free | pkey_mprotect | shmget | shmat | shmdt | shmctl | process_vm_readv => Pass,
 
         // Descriptors.
@@ -246,12 +254,18 @@ pub(super) fn rule(call: Sysno) -> Rule {
         mq_timedreceive => emulate(ipc::mq_timedreceive),
         semget | semctl | msgget | msgctl | mq_open | mq_unlink | mq_getsetattr => Pass,
 
+        // Every container has these, so a program has no other way.
+        tee => Unmodelled("the system call tee"),
+        vmsplice => Unmodelled("the system call vmsplice"),
+        mq_notify => Unmodelled("the system call mq_notify"),
+
         // As in a container without privileges.
-        clock_settime | settimeofday | adjtimex | clock_adjtime | sethostname | setdomainname
-        | syslog | reboot | bpf | ptrace | process_vm_writev | pidfd_getfd | kcmp | pivot_root
-        | mount | umount2 | unshare | setns | swapon | swapoff | acct | iopl | ioperm
-        | init_module | finit_module | delete_module | vhangup | quotactl | fanotify_init
-        | open_by_handle_at => Fail(Errno::EPERM),
+        clock_settime | settimeofday | sethostname | setdomainname | syslog | reboot | bpf
+        | ptrace | process_vm_writev | pidfd_getfd | kcmp | pivot_root | mount | umount2
+        | unshare | setns | swapon | swapoff | acct | iopl | ioperm | init_module
+        | finit_module | delete_module | vhangup | quotactl | fanotify_init | open_by_handle_at => {
+            Fail(Errno::EPERM)
+        }
 
         // As on a kernel without them, such as `io_uring_setup`. Programs then use other calls.
         _ => Fail(Errno::ENOSYS),

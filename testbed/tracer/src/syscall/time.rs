@@ -15,6 +15,12 @@ use crate::tracee::thread::{Event, OnSignal, Wait, WakeReason};
 /// Minimum length of a sleep. Go's runtime would otherwise wake every 20 microseconds.
 const SLEEP_MIN: u64 = MILLISECOND;
 
+/// The error of a clock that is exact. Its readings may be ahead of its timers by that much.
+const ERROR_MIN: u64 = MILLISECOND;
+
+/// The error from which Linux calls a clock unsynchronized.
+const ERROR_MAX: u64 = 16 * SECOND;
+
 /// The unit of `times`.
 const TICK: u64 = 10 * MILLISECOND;
 
@@ -31,6 +37,26 @@ const OF_THREAD: clockid_t = 4;
 pub(super) struct Usage {
     user_time: TimeVal,
     others: [u64; 16],
+}
+
+/// `struct timex`. Errors are in microseconds.
+#[derive(Clone, Copy, Pod, Zeroable)]
+#[repr(C)]
+pub(super) struct Discipline {
+    modes: u32,
+    modes_padding: u32,
+    offset: i64,
+    frequency: i64,
+    max_error: u64,
+    estimated_error: u64,
+    status: i32,
+    status_padding: u32,
+    time_constant: i64,
+    precision: i64,
+    tolerance: i64,
+    time: TimeVal,
+    tick: u64,
+    others: [u64; 14],
 }
 
 pub(super) fn clock_gettime(call: &mut Call, clock: clockid_t, time: Ptr<TimeSpec>) -> Handled {
@@ -65,6 +91,49 @@ pub(super) fn times(call: &mut Call, times: Ptr<[u64; 4]>) -> Handled {
     let user_ticks = read_cpu_clock(call, libc::CLOCK_PROCESS_CPUTIME_ID)? / TICK;
     call.write_unless_null(times, [user_ticks, 0, 0, 0])?;
     answer(call, ticks.cast_signed())
+}
+
+pub(super) fn adjtimex(call: &mut Call, discipline: Ptr<Discipline>) -> Handled {
+    clock_adjtime(call, libc::CLOCK_REALTIME, discipline)
+}
+
+/// Reports the true error of the clock, so that a program that trusts this bound is right.
+pub(super) fn clock_adjtime(
+    call: &mut Call,
+    clock: clockid_t,
+    discipline: Ptr<Discipline>,
+) -> Handled {
+    let modes = call.read(discipline)?.modes;
+    if clock > libc::CLOCK_TAI {
+        return Err(Errno::EINVAL.into());
+    }
+    if clock != libc::CLOCK_REALTIME {
+        return Err(Errno::EOPNOTSUPP.into());
+    }
+    if !matches!(modes, 0 | libc::ADJ_OFFSET_SS_READ) {
+        return call.deny("adjtimex (to adjust the clock)", Errno::EPERM);
+    }
+
+    let now = call.clock().wall_origin() + read_clock(call);
+    let true_time = (call.cluster.date + call.cluster.now).as_nanos() as u64;
+    let error = ERROR_MAX.min(now.abs_diff(true_time) + ERROR_MIN);
+    let is_synchronized = error < ERROR_MAX;
+
+    let state = Discipline {
+        modes,
+        max_error: error / MICROSECOND,
+        estimated_error: error / MICROSECOND,
+        status: if is_synchronized { 0 } else { libc::STA_UNSYNC },
+        // These are Linux's constants. The tolerance is 500 ppm, with a fraction of 16 bits.
+        time_constant: 2,
+        precision: 1,
+        tolerance: 500 << 16,
+        time: TimeVal::from_nanos(now),
+        tick: TICK / MICROSECOND,
+        ..Discipline::zeroed()
+    };
+    call.write(discipline, state)?;
+    answer(call, if is_synchronized { libc::TIME_OK } else { libc::TIME_ERROR }.into())
 }
 
 /// Reads the time of the caller's machine.

@@ -4,6 +4,7 @@
 //! each such file, and looks in `/proc` for another when that one goes.
 
 use std::fs;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +31,21 @@ impl Tracee {
             self.emptied.retain(|file| file.info.id != info.id);
             self.emptied.push(EmptiedFile { info, watched: None });
         }
+    }
+
+    /// Copies of all its descriptors of a file, which it finds in the same way.
+    pub(crate) fn open_files(&self, id: FileId) -> Vec<OwnedFd> {
+        let mut copies = Vec::new();
+        for process in self.processes.values() {
+            let entries = fs::read_dir(descriptors_of(process.pid)).into_iter().flatten().flatten();
+            let of_file = entries
+                .filter(|entry| {
+                    fs::metadata(entry.path()).is_ok_and(|file| FileId::of(&file) == id)
+                })
+                .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+            copies.extend(of_file.flat_map(|fd| process.copy(fd)));
+        }
+        copies
     }
 
     /// Notes that a process closes a descriptor, or with `None` all of them.

@@ -125,3 +125,33 @@ fn monitor_of_go_does_not_oversleep_while_a_goroutine_blocks() {
     let ran = traced(config, &Command { program, ..Command::default() }).unwrap();
     assert!(ran.stdout.parse::<u32>().unwrap() < 10, "a goroutine has waited {} ms", ran.stdout);
 }
+
+/// Regression: the fault behind `rdtsc` removed the handler of a thread that blocked the signal.
+#[test]
+#[ignore = "needs virtual time"]
+fn reading_the_counter_leaves_the_signals_alone() {
+    let program = compile("cc", "counter.c", &["-pthread"]);
+    let command = Command { program, ..Command::default() };
+    assert_eq!(traced(one_machine(), &command).unwrap().stdout, native(&command));
+}
+
+#[test]
+#[ignore = "needs virtual time"]
+fn adjtimex_reports_the_error_of_the_clock_and_cannot_set_it() {
+    let script = "/usr/bin/python3 -BSc '
+import ctypes, struct, time
+libc = ctypes.CDLL(None, use_errno=True)
+state = ctypes.create_string_buffer(208)
+result = libc.adjtimex(state)
+error, seconds, tick = struct.unpack_from(\"24xq40xq8xq\", state)
+print(result, error // 1000, seconds == int(time.time()), tick)
+state[0] = 1
+print(libc.clock_adjtime(0, state), ctypes.get_errno())'";
+
+    for (ahead, expected) in [(0, "0 1"), (3, "0 3001"), (20, "5 16000")] {
+        let mut config = one_machine();
+        config.machines[0].clock = world::Clock::ahead_by(Duration::from_secs(ahead));
+        let ran = traced(config, &Command::shell(script)).unwrap();
+        assert_eq!(ran.stdout, format!("{expected} True 10000\n-1 1\n"));
+    }
+}

@@ -13,6 +13,7 @@ mod sequence;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -45,7 +46,8 @@ for state in uncommitted committed; do
 done
 "#;
 
-/// The content at each path, as runs of equal bytes. A directory has none.
+/// The content at each path, as runs of equal bytes, and `x` if it is executable. A directory has
+/// no content.
 type State = BTreeMap<PathBuf, String>;
 
 fn state_of(dir: &Path) -> State {
@@ -55,7 +57,10 @@ fn state_of(dir: &Path) -> State {
     for entry in WalkDir::new(dir).min_depth(1).into_iter().map(Result::unwrap) {
         let is_file = entry.file_type().is_file();
         let content = if is_file { fs::read(entry.path()).unwrap() } else { Vec::new() };
-        let runs = content.chunk_by(u8::eq).map(describe).collect();
+        let mut runs: String = content.chunk_by(u8::eq).map(describe).collect();
+        if is_file && fs::metadata(entry.path()).unwrap().mode() & 0o100 != 0 {
+            runs.push('x');
+        }
         state.insert(entry.path().strip_prefix(dir).unwrap().into(), runs);
     }
     state
@@ -143,6 +148,23 @@ fn assert_agreement(sequences: u64) {
 #[ignore = "long, needs loop devices"]
 fn model_leaves_what_ext4_leaves() {
     assert_agreement(15);
+}
+
+/// Regression: both changes were durable at once, and a `chmod` gave `fsync` nothing to commit.
+#[test]
+#[ignore = "long, needs loop devices"]
+fn exchange_and_chmod_enter_the_journal() {
+    let setup = ["create a - 0 1", "create b - 0 2", "syncfs a"];
+    let sequences: [&[&str]; 3] = [
+        &["exchange a b", "chmod a", "fdatasync a"],
+        &["create c - 0 3", "exchange c a", "fsync b", "sync-directory ."],
+        &["remove a", "chmod b", "fsync b"],
+    ];
+
+    for sequence in sequences {
+        let calls = Vec::from_iter(setup.iter().chain(sequence).map(ToString::to_string));
+        assert_eq!(compare(&calls, &DiskConfig::default()), Comparison::Equal);
+    }
 }
 
 #[test]

@@ -255,3 +255,68 @@ time.sleep(6)
     );
     assert_eq!(site.survivors(), "exited=new redirected=new ");
 }
+
+/// Regression: each of these made itself, and all earlier changes of names, durable.
+#[test]
+#[ignore = "needs virtual time"]
+fn unusual_changes_need_a_commit_like_any_other() {
+    let site = Site::new(DiskConfig::default());
+    site.run("for name in 'one', 'other', 'punched': put(name, name)\nos.mkfifo('fifo')");
+    let mode = || fs::metadata(site.dir.path().join("one")).unwrap().permissions();
+    let first_mode = mode();
+    site.disk.track();
+    site.run(
+        "
+import ctypes, socket
+assert ctypes.CDLL(None).renameat2(-100, b'one', -100, b'other', 2) == 0
+assert open('one').read() == 'other'
+os.chmod('other', 0o400); os.utime('other', (5, 5))
+os.unlink('fifo')
+mmap.mmap(put('punched', ''), 7).madvise(mmap.MADV_REMOVE)
+",
+    );
+
+    assert_eq!(site.survivors(), "one=one other=other punched=punched ");
+    assert_eq!(mode(), first_mode);
+    assert_eq!(site.run("print(os.path.getmtime('one') > 5)").stdout, "True\n");
+    assert!(site.dir.path().join("fifo").exists());
+    assert_eq!(site.disk.spared(), []);
+}
+
+/// Regression: the copy made all of its file durable.
+#[test]
+#[ignore = "needs virtual time"]
+fn synchronous_copy_covers_only_its_range() {
+    let site = Site::new(DiskConfig::default());
+    site.run("put('source', 'b'); put('target', '.' * 2 * 4096)");
+    site.disk.track();
+    site.run(
+        "
+put('target', 'a')
+assert os.copy_file_range(put('source', ''), put('target', '', os.O_DSYNC), 1, 0, 4096) == 1
+",
+    );
+    assert_eq!(site.survivors().replace('.', ""), "source=b target=b ");
+}
+
+/// Regression: a second writer took its data for durable.
+#[test]
+#[ignore = "needs virtual time"]
+fn each_open_file_reports_a_failed_sync_once() {
+    let site = Site::new(DiskConfig::default());
+    site.disk.track();
+    site.disk.arm(DiskFailure::FailedSync, Duration::ZERO);
+
+    let ran = site.run(
+        "
+def sync(file):
+    try: os.fsync(file); print('ok')
+    except OSError: print('error')
+first, second = put('log', 'a'), put('log', 'b')
+copy = os.dup(first)
+for file in first, copy, second, second: sync(file)
+sync(put('log', ''))
+",
+    );
+    assert_eq!(ran.stdout, "error\nok\nerror\nok\nok\n");
+}

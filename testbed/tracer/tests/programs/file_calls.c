@@ -87,6 +87,8 @@ int main(int count, char **arguments) {
         if (!is("write-back")) memset(letters, letter++, PAGE);
 
         if (is("rename")) rename(path, other);
+        else if (is("exchange")) renameat2(AT_FDCWD, path, AT_FDCWD, other, RENAME_EXCHANGE);
+        else if (is("chmod")) chmod(path, 0755);
         else if (is("link")) link(path, other);
         else if (is("remove")) remove(path);
         else if (is("mkdir")) mkdir(path, 0755);

@@ -138,6 +138,25 @@ def locks():
 
 
 @case
+def deadlocks():
+    file = create("contended")
+    locked, has_locked = os.pipe()
+    fcntl.lockf(file, fcntl.LOCK_EX, 1, 0)
+
+    def take_both():
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, 1)
+        os.write(has_locked, b"!")
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, 0)
+
+    in_child(take_both)
+    os.read(locked, 1)
+    time.sleep(0.2)
+    yield outcome(fcntl.lockf, file, fcntl.LOCK_EX, 1, 1), fcntl.lockf(file, fcntl.LOCK_EX, 1, 2)
+    os.close(file)
+    os.wait()
+
+
+@case
 def fifos():
     os.mkfifo("fifo")
     for reader_delay, writer_delay, text in (0, 0.02, b"a"), (0.02, 0, b"b"), (0, 0.02, b""):

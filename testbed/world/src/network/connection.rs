@@ -274,7 +274,7 @@ impl Connection {
 
     /// The result of Linux's `tcp_poll`.
     pub(super) fn events(&self, options: &Options) -> u32 {
-        bits_if(self.incoming.unread() > 0, Readiness::READABLE)
+        bits_if(self.incoming.unread() >= options.receive_low_water, Readiness::READABLE)
             | bits_if(self.is_read_shut, Readiness::READABLE | Readiness::READ_CLOSED)
             | bits_if(self.is_write_shut() || self.is_writable(options), Readiness::WRITABLE)
             | bits_if(self.is_read_shut && self.is_write_shut(), Readiness::CLOSED)

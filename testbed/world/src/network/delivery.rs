@@ -106,6 +106,7 @@ impl Network {
             self.transmit(packet.reply(Body::PortUnreachable));
         }
 
+        let arrived = self.now;
         for id in receivers {
             let socket = self.socket_mut(id);
             let datagram = Received {
@@ -114,6 +115,7 @@ impl Network {
                 source: Some(socket.shown(packet.source)),
                 destination: Some(destination),
                 fields,
+                arrived,
             };
             if let State::Udp(mailbox) = &mut socket.state
                 && mailbox.push(datagram, socket.options.receive_buffer)
@@ -123,11 +125,13 @@ impl Network {
         }
     }
 
-    /// Only a connected socket learns that its datagram found no receiver.
+    /// A socket learns that its datagram found no receiver if it is connected, or has asked for it.
     fn deliver_refusal(&mut self, packet: &Packet) {
         if let Some(id) = self.best_receiver(packet)
-            && let Socket { state: State::Udp(mailbox), peer: Some(_), .. } = self.socket_mut(id)
+            && let Socket { state: State::Udp(mailbox), peer, options, .. } = self.socket_mut(id)
+            && (peer.is_some() || options.reports_errors)
         {
+            mailbox.has_queued_error |= options.reports_errors;
             mailbox.error = Some(SocketError::Refused);
             self.wake(id);
         }

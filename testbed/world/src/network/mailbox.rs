@@ -1,7 +1,9 @@
-//! The datagrams that wait in a UDP socket.
+//! The datagrams that wait in a UDP socket: to be read, or for the rest of their bytes.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
+use std::time::Duration;
 
 use super::packet::IpFields;
 use super::status::{Readiness, SocketError, bits_if};
@@ -22,6 +24,27 @@ pub struct Received {
     pub destination: Option<IpAddr>,
     /// What else its IP header has.
     pub fields: IpFields,
+    /// The time of the network at which a datagram has arrived.
+    pub arrived: Duration,
+}
+
+/// How the bytes of one write to a UDP socket become datagrams.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Framing {
+    /// Whether they wait for those of the next write, as with `MSG_MORE` and `UDP_CORK`.
+    pub is_corked: bool,
+    /// The length at which they are cut into several, as with `UDP_SEGMENT`.
+    pub segment: Option<NonZeroUsize>,
+    /// What the IP headers have.
+    pub fields: IpFields,
+}
+
+/// A datagram that is not sent yet. Its first write decides all but its bytes.
+#[derive(Debug)]
+pub(super) struct Corked {
+    pub(super) bytes: Vec<u8>,
+    pub(super) destination: SocketAddr,
+    pub(super) framing: Framing,
 }
 
 #[derive(Debug, Default)]
@@ -30,6 +53,9 @@ pub(super) struct Mailbox {
     /// Bytes of the receive buffer that the datagrams take.
     used: usize,
     pub(super) error: Option<SocketError>,
+    /// Whether Linux would have put anything into the queue of errors.
+    pub(super) has_queued_error: bool,
+    pub(super) corked: Option<Corked>,
     pub(super) is_read_shut: bool,
     pub(super) is_write_shut: bool,
 }

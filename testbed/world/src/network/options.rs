@@ -37,6 +37,10 @@ pub struct Options {
     pub send_buffer: usize,
     /// `SO_RCVBUF`, in bytes.
     pub receive_buffer: usize,
+    /// `SO_RCVLOWAT`: the unread bytes from which a connection is readable.
+    pub receive_low_water: usize,
+    /// `IP_RECVERR`. With it, a UDP socket learns of a closed port even if it is not connected.
+    pub reports_errors: bool,
     /// `SO_SNDTIMEO`, for the caller, who does the waiting.
     pub send_timeout: Option<Duration>,
     /// `SO_RCVTIMEO`, likewise.
@@ -64,6 +68,8 @@ impl Default for Options {
             // Linux starts with less, and grows the buffers of a busy connection to such sizes.
             send_buffer: 2560 << 10,
             receive_buffer: 256 << 10,
+            receive_low_water: 1,
+            reports_errors: false,
             send_timeout: None,
             receive_timeout: None,
             others: BTreeMap::new(),

@@ -4,9 +4,9 @@ use std::mem;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::Network;
-use super::mailbox::Received;
+use super::mailbox::{Corked, Framing, Mailbox, Received};
 use super::middlebox::REQUEST_MAX;
-use super::packet::{Body, IpFields, Packet};
+use super::packet::{Body, Packet};
 use super::setup::destination;
 use super::socket::{Protocol, SocketId, State};
 use super::status::{Readiness, SocketError, Status};
@@ -55,23 +55,23 @@ impl Network {
         bytes: &[u8],
         to: Option<SocketAddr>,
     ) -> Result<usize, SocketError> {
-        self.send_with(id, bytes, to, IpFields::default())
+        self.send_with(id, bytes, to, Framing::default())
     }
 
-    /// The same with the fields of a datagram's header.
+    /// The same with the details of a datagram.
     pub fn send_with(
         &mut self,
         id: SocketId,
         bytes: &[u8],
         to: Option<SocketAddr>,
-        fields: IpFields,
+        framing: Framing,
     ) -> Result<usize, SocketError> {
         if self.storms.is_storm(self.now) {
             return Err(SocketError::Storm);
         }
 
         let sent = match self.protocol(id) {
-            Protocol::Udp => self.send_datagram(id, bytes, to, fields),
+            Protocol::Udp => self.send_datagram(id, bytes, to, framing),
             Protocol::Tcp => self
                 .drive(id, |connection, context| connection.write(bytes, context))
                 .unwrap_or(Err(SocketError::BrokenPipe)),
@@ -103,51 +103,105 @@ impl Network {
         self.flows.count(from, self.hosts[&from].next_hop(peer.ip()), self.now);
     }
 
+    /// The destination of the datagram that waits in a socket for more bytes, if there is one.
+    #[must_use]
+    pub fn corked_for(&self, id: SocketId) -> Option<SocketAddr> {
+        let State::Udp(mailbox) = &self.sockets[&id].state else { return None };
+        Some(mailbox.corked.as_ref()?.destination)
+    }
+
+    /// Whether Linux would have queued an error for `MSG_ERRQUEUE`. The model has no such queue.
+    #[must_use]
+    pub fn has_queued_error(&self, id: SocketId) -> bool {
+        matches!(&self.sockets[&id].state, State::Udp(mailbox) if mailbox.has_queued_error)
+    }
+
+    fn mailbox(&mut self, id: SocketId) -> &mut Mailbox {
+        let State::Udp(mailbox) = &mut self.socket_mut(id).state else { panic!("it is for UDP") };
+        mailbox
+    }
+
     fn send_datagram(
         &mut self,
         id: SocketId,
         bytes: &[u8],
         to: Option<SocketAddr>,
-        fields: IpFields,
+        framing: Framing,
     ) -> Result<usize, SocketError> {
         // The first datagram binds a socket that has no port.
         self.occupy(id, self.sockets[&id].local, |_, _| true)?;
+
+        // An error discards what was corked.
+        let corked = self.mailbox(id).corked.take();
         if let Some(error) = self.take_error(id) {
             return Err(error);
         }
 
-        let socket = &self.sockets[&id];
-        let destination = to.map(destination).or(socket.peer).ok_or(SocketError::NoDestination)?;
-        let source = self.source(id, destination.ip())?;
-        if destination.port() == 0 {
+        let mut datagram = match corked {
+            Some(corked) => corked,
+            None => {
+                let to = to.map(destination).or(self.sockets[&id].peer);
+                let destination = to.ok_or(SocketError::NoDestination)?;
+                Corked { bytes: Vec::new(), destination, framing }
+            }
+        };
+        datagram.bytes.extend_from_slice(bytes);
+
+        let source = self.source(id, datagram.destination.ip())?;
+        if datagram.destination.port() == 0 {
             return Err(SocketError::Invalid);
         }
-        if bytes.len() > DATAGRAM_MAX {
+        if datagram.bytes.len() > DATAGRAM_MAX {
             return Err(SocketError::TooLong);
         }
-        if matches!(&socket.state, State::Udp(mailbox) if mailbox.is_write_shut) {
+        if self.mailbox(id).is_write_shut {
             return Err(SocketError::BrokenPipe);
         }
 
-        let from = socket.host;
-        let host = &self.hosts[&from];
-        let receivers = if host.is_group(destination.ip()) {
-            let loops = socket.options.loops_multicast || host.is_broadcast(destination.ip());
-            let leaves = !source.ip().is_loopback();
-            let gets_it = |to: &Ipv4Addr| if *to == from { loops } else { leaves };
-            self.hosts.keys().copied().filter(gets_it).collect()
-        } else if self.is_inside(destination.ip()) {
-            vec![host.next_hop(destination.ip())]
-        } else {
-            // An error, and not silence, so that a DNS lookup fails at once.
-            return Err(SocketError::Unreachable);
-        };
+        let receivers = self.hosts_reached(id, source, &datagram)?;
+        if framing.is_corked {
+            self.mailbox(id).corked = Some(datagram);
+            return Ok(bytes.len());
+        }
 
-        for to in receivers {
-            let body = Body::Udp(bytes.to_vec(), fields);
-            self.transmit(Packet { from, to, source, destination, body });
+        // Even a write without bytes makes a datagram.
+        let Corked { bytes: payload, destination, framing } = datagram;
+        let mut parts =
+            Vec::from_iter(payload.chunks(framing.segment.map_or(usize::MAX, usize::from)));
+        parts.resize(parts.len().max(1), &[]);
+
+        let from = self.sockets[&id].host;
+        for part in parts {
+            for &to in &receivers {
+                let body = Body::Udp(part.to_vec(), framing.fields);
+                self.transmit(Packet { from, to, source, destination, body });
+            }
         }
         Ok(bytes.len())
+    }
+
+    /// The hosts to which a datagram of a socket goes.
+    fn hosts_reached(
+        &self,
+        id: SocketId,
+        source: SocketAddr,
+        datagram: &Corked,
+    ) -> Result<Vec<Ipv4Addr>, SocketError> {
+        let socket = &self.sockets[&id];
+        let host = &self.hosts[&socket.host];
+        let destination = datagram.destination.ip();
+
+        if host.is_group(destination) {
+            let loops = socket.options.loops_multicast || host.is_broadcast(destination);
+            let leaves = !source.ip().is_loopback() && datagram.framing.fields.hop_limit > 0;
+            let gets_it = |to: &Ipv4Addr| if *to == socket.host { loops } else { leaves };
+            Ok(self.hosts.keys().copied().filter(gets_it).collect())
+        } else if self.is_inside(destination) {
+            Ok(vec![host.next_hop(destination)])
+        } else {
+            // An error, and not silence, so that a DNS lookup fails at once.
+            Err(SocketError::Unreachable)
+        }
     }
 
     /// `recvfrom` of at most `limit` bytes. With `peeks`, they stay in the socket.

@@ -50,19 +50,21 @@ fn lack_of_memory_writes_back_only_the_oldest_file_and_names_it() {
         fixture.resize(name, 0);
     }
     assert_eq!(fixture.lose_power(), ["the resizing of newer to 0 bytes"]);
-    assert_eq!(fixture.disk.spared_files(), [Path::new("older")]);
+    assert_eq!(fixture.disk.spared(), [Spared::Content("older".into())]);
 }
 
 #[test]
-fn many_syncs_of_a_range_write_the_rest_of_the_file_back() {
-    for (syncs, expected) in [(1024, "aa"), (1025, "Xa")] {
+fn many_syncs_of_a_range_write_the_rest_of_the_file_back_and_name_it() {
+    for (syncs, expected) in [(undo::DURABLE_MAX, "aa"), (undo::DURABLE_MAX + 1, "Xa")] {
         let fixture = Fixture::with_log(1, &pages("aa"));
         fixture.write_pages("log", 0, "X");
         for _ in 0..syncs {
             fixture.write("log", PAGE, b"a");
         }
         fixture.sync_range("log", PAGE..2 * PAGE).unwrap();
+        fixture.sync_range("log", PAGE..2 * PAGE).unwrap();
         assert_eq!(fixture.state(), expected);
+        assert_eq!(fixture.disk.spared().is_empty(), expected == "aa");
     }
 }
 
@@ -135,16 +137,17 @@ fn names_become_durable_by_age_by_a_sync_of_the_disk_and_by_a_release() {
 #[test]
 fn only_the_newest_changes_of_names_can_be_lost() {
     let fixture = strict();
-    for number in 0..1030 {
+    for number in 0..names::CHANGES_MAX + 1 {
         fixture.create(&number.to_string(), "a");
     }
-    assert_eq!(fixture.lose_power().len(), 1024);
+    assert_eq!(fixture.lose_power().len(), names::CHANGES_MAX);
+    assert_eq!(fixture.disk.spared(), [Spared::Names]);
 
-    for number in 0..40 {
+    for number in 0..names::REMOVED_FILES_MAX + 8 {
         fixture.put(&number.to_string(), "a");
         remove(&fixture, &number.to_string());
     }
-    assert_eq!(fixture.lose_power().len(), 32);
+    assert_eq!(fixture.lose_power().len(), names::REMOVED_FILES_MAX);
 }
 
 #[test]
@@ -237,6 +240,24 @@ fn change_of_a_name_that_cannot_be_followed_commits_the_journal() {
     fixture.resize("log", PAGE);
     fixture.disk.cache().give_up_names();
     assert_eq!(fixture.state(), "a");
+    assert_eq!(fixture.disk.spared(), [Spared::Names]);
+}
+
+#[test]
+fn change_that_cannot_be_followed_spares_nothing_once_it_would_be_durable() {
+    let ways: [fn(&Fixture); 2] = [
+        |fixture| ["log", ""].into_iter().try_for_each(|name| fixture.sync(name)).unwrap(),
+        |fixture| fixture.disk.cache().advance(Duration::from_secs(30)),
+    ];
+
+    for way in ways {
+        let fixture = Fixture::with_log(1, b"a");
+        fixture.with("log", |cache, file| cache.give_up_content(file.serial));
+        fixture.disk.cache().give_up_names();
+        way(&fixture);
+        fixture.lose_power();
+        assert_eq!(fixture.disk.spared(), []);
+    }
 }
 
 #[test]

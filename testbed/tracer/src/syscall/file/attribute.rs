@@ -7,7 +7,7 @@ use nix::libc::{AT_FDCWD, AT_SYMLINK_NOFOLLOW};
 use syscalls::Sysno;
 
 use super::outside::note_attribute;
-use super::target::{Reference, file_time, resolve};
+use super::target::{Reference, resolve};
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Handled, Outcome};
 use crate::files::seen_path;
@@ -74,9 +74,8 @@ pub(in crate::syscall) fn fchownat(
     };
 
     let owner = caller.chown(target.info.inode.owner, user, group)?;
-    let now = file_time(call);
     call.cluster.files.set_owner(target.info, &seen_path(&target.file), owner);
-    call.cluster.files.update(target.info, |inode| inode.times.changed = now);
+    target.note_attributes(call, false);
     Ok(Outcome::Return(0))
 }
 
@@ -94,14 +93,15 @@ pub(in crate::syscall) fn fsetxattr(call: &mut Call, fd: Fd, name: Ptr<u8>) -> H
     fchmod(call, fd)
 }
 
-/// Performs the call, and moves the time of the file's last change.
+/// Performs the call, and tells the disk.
 fn change(call: &mut Call, directory: Fd, path: Ptr<u8>, flags: i32) -> Handled {
+    let file = Reference::read(call, directory, path, flags).ok();
+    let target = file.and_then(|file| file.target(call));
     let result = call.perform()?;
 
-    let file = Reference::read(call, directory, path, flags).ok();
-    if let Some(target) = file.and_then(|file| file.target(call)) {
-        let now = file_time(call);
-        call.cluster.files.update(target.info, |inode| inode.times.changed = now);
+    if let Some(target) = target {
+        let has_new_mode = target.file.metadata()?.permissions() != target.metadata.permissions();
+        target.note_attributes(call, has_new_mode);
     }
     Ok(Outcome::Return(result))
 }

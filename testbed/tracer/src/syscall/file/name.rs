@@ -40,7 +40,13 @@ impl Name {
         if call.cluster.is_hermetic && path.file_name().is_some() {
             return Self::followed(call, &path).map(Some);
         }
-        Ok(Self::new(call, &path))
+
+        // The kernel follows the links of `/proc`, which may lead to a directory on the disk.
+        let name = Self::new(call, &path);
+        if name.is_none() && ["/proc", "/dev/fd"].iter().any(|links| path.starts_with(links)) {
+            with_disk(call, Some(call.tracee.machine), Cache::give_up_names);
+        }
+        Ok(name)
     }
 
     /// A name that a program of a hermetic machine is about to change. The kernel might find it
@@ -96,7 +102,10 @@ fn note_change(call: &mut Call, names: &[&Name], change: Option<NameChange>) {
         with_disk(call, own, |cache| cache.after_name_change(directories, change));
     } else {
         for name in names {
-            with_disk(call, name.machine(), Cache::give_up_names);
+            let is_foreign = name.machine() != own;
+            let make_durable =
+                if is_foreign { Cache::write_back_names } else { Cache::give_up_names };
+            with_disk(call, name.machine(), make_durable);
         }
     }
 }
@@ -136,19 +145,11 @@ pub(super) fn note_created(call: &mut Call, file: &File) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Gives the file of a Unix socket to the caller, who has just bound it.
+/// Notes that the caller has created the file of a Unix socket by binding it.
 pub(in crate::syscall) fn note_bound(call: &mut Call, path: &Path) {
-    let Some(owner) = call.credentials().map(|caller| caller.owner()) else { return };
     let here = std::fs::read_link(format!("/proc/{}/cwd", call.pid)).unwrap_or_default();
-
-    // A removed file may have had the same id.
-    if let Some(file) = resolve(call, &here.join(path), 0)
-        && let Ok(metadata) = file.metadata()
-    {
-        let (path, times) = (seen_path(&file), Times::all(file_time(call)));
-        let files = &mut call.cluster.files;
-        let info = files.add(FileId::of(&metadata), &path, files.origin_of_new(&path), times);
-        files.set_owner(info, &path, owner);
+    if let Some(file) = resolve(call, &here.join(path), 0) {
+        let _ = note_created(call, &file); // The socket is bound either way.
     }
 }
 
@@ -275,6 +276,10 @@ pub(in crate::syscall) fn renameat2(
     let Some(new) = Name::read(call, new_directory, new)? else { return Ok(Outcome::Pass) };
     let Some(moved) = old.target(call) else { return Ok(Outcome::Pass) };
     let victim = new.target(call);
+    if flags & libc::RENAME_EXCHANGE != 0 {
+        let Some(victim) = victim else { return Ok(Outcome::Pass) }; // It fails.
+        return exchange(call, (&old, &moved), (&new, &victim));
+    }
     let replaced = new.save(call);
 
     let is_refused_by_overlay = moved.metadata.is_dir()
@@ -304,14 +309,9 @@ pub(in crate::syscall) fn renameat2(
         outside.note_renamed(old, &new.path)
     });
 
-    call.cluster.files.note_new_name(moved.info, Some(&old.path), &new.path);
+    note_moved(call, &moved, &old, &new);
 
-    // Each disk has its own table of files.
-    if moved.info.machine != new.machine() {
-        call.cluster.files.add(moved.info.id, &new.path, Origin::Run, moved.info.inode.times);
-    }
-
-    // The log can undo neither an exchange, nor a replacement whose victim was not saved.
+    // The log can undo neither a whiteout, nor a replacement whose victim was not saved.
     let can_undo = flags & !libc::RENAME_NOREPLACE == 0 && victim.is_some() == replaced.is_some();
     let change = match (old.on_disk(), new.on_disk()) {
         (Some(from), Some(to)) if can_undo => Some(NameChange::Rename { from, to, replaced }),
@@ -319,4 +319,45 @@ pub(in crate::syscall) fn renameat2(
     };
     note_change(call, &[&old, &new], change);
     Ok(Outcome::Return(0))
+}
+
+/// Swaps the names of two files. Unlike after a replacement, ext4 begins to write neither.
+fn exchange(call: &mut Call, one: (&Name, &Target), other: (&Name, &Target)) -> Handled {
+    let (one_name, one_file) = one;
+    let (other_name, other_file) = other;
+
+    let performed = call.perform();
+    let is_on_one_device = one_name.directory.metadata.dev() == other_name.directory.metadata.dev();
+    let is_of_host = |file: &Target| matches!(file.info.inode.origin, Origin::Host { .. });
+    if matches!(performed, Err(Failure::Errno(Errno::EXDEV)))
+        && is_on_one_device
+        && (is_of_host(one_file) || is_of_host(other_file))
+    {
+        call.note_unmodelled("RENAME_EXCHANGE on a directory that is older than the run");
+    }
+    performed?;
+    if one_file.info.id == other_file.info.id {
+        return Ok(Outcome::Return(0));
+    }
+
+    for (file, old, new) in [(one_file, one_name, other_name), (other_file, other_name, one_name)] {
+        note_links(call, file);
+        outside::note(call, &new.path, &file.metadata, Outside::note_written);
+        note_moved(call, file, old, new);
+    }
+
+    let paths = one_name.on_disk().zip(other_name.on_disk());
+    let change = paths.map(|(one, other)| NameChange::Exchange { one, other });
+    note_change(call, &[one_name, other_name], change);
+    Ok(Outcome::Return(0))
+}
+
+/// Tells the tables of files that one has another name.
+fn note_moved(call: &mut Call, file: &Target, old: &Name, new: &Name) {
+    call.cluster.files.note_new_name(file.info, Some(&old.path), &new.path);
+
+    // Each disk has its own table of files.
+    if file.info.machine != new.machine() {
+        call.cluster.files.add(file.info.id, &new.path, Origin::Run, file.info.inode.times);
+    }
 }

@@ -112,9 +112,25 @@ fn open_path(call: &mut Call, request: Request, path: &Path) -> Handled {
     }
 
     let follow = if request.has(libc::O_NOFOLLOW) { libc::AT_SYMLINK_NOFOLLOW } else { 0 };
-    match resolve(call, path, follow) {
+    let existing = resolve(call, path, follow);
+
+    // Processes that share such a file must neither empty it nor write over each other.
+    if request.flags & libc::O_ACCMODE != libc::O_RDONLY
+        && call.tracee.append_only.iter().any(|file| file == path)
+    {
+        let request =
+            Request { flags: (request.flags & !libc::O_TRUNC) | libc::O_APPEND, ..request };
+        return match existing {
+            Some(_) => Ok(Outcome::Return(request.perform(call)?.into())),
+            None => create(call, request, path),
+        };
+    }
+
+    match existing {
         Some(file) => open_existing(call, request, file),
         None if request.has(libc::O_CREAT) => create(call, request, path),
+        // The kernel may find the file through a link of `/proc`, and its syncs must count.
+        None if request.has(libc::O_DSYNC) => create(call, request, path),
         None => Ok(Outcome::Pass),
     }
 }

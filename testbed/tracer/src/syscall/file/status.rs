@@ -299,7 +299,7 @@ pub(in crate::syscall) fn utimensat(
 }
 
 /// What a call does to one of the times of a file.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum NewTime {
     Now,
     Unchanged,
@@ -323,7 +323,7 @@ fn set_times(call: &mut Call, file: &Reference, access: NewTime, modification: N
         let times = &mut inode.times;
         times.accessed = choose(access, times.accessed, real.atime(), real.atime_nsec());
         times.modified = choose(modification, times.modified, real.mtime(), real.mtime_nsec());
-        times.changed = now;
     });
+    target.note_attributes(call, [access, modification].contains(&NewTime::Given));
     Ok(Outcome::Return(0))
 }

@@ -8,11 +8,12 @@ use rustix::fs::{OFlags, fcntl_getfl};
 
 use super::outside::is_in_memory;
 use super::target::{Target, with_disk};
-use crate::abi::{Fd, MILLISECOND, Ptr};
+use crate::abi::{Fd, MILLISECOND, Ptr, SECOND};
 use crate::call::{Call, Handled, Outcome};
-use crate::disk::{PAGE, SyncKind, WHOLE_FILE};
+use crate::disk::{PAGE, PendingSync, SyncKind, WHOLE_FILE};
 use crate::inodes::Origin;
 use crate::mapping::Mapping;
+use crate::sys;
 use crate::syscall::random;
 use crate::tracee::thread::Wait;
 
@@ -22,6 +23,9 @@ pub(super) const SYNCS_WRITES: OFlags = OFlags::ASYNC;
 
 /// Poll interval of a sync on a disk that has stalled.
 const STALL_INTERVAL: u64 = MILLISECOND;
+
+/// A disk that has stalled loses its power long before this time.
+const STALL_MAX: u64 = 3600 * SECOND;
 
 /// Waits for the sync of a part of a file, or else of the whole disk. Then returns the progress of
 /// the call. The range and the kind count only when the sync begins.
@@ -51,9 +55,49 @@ fn wait_for_sync(
     if with_disk(call, machine, |cache| cache.is_stalled()) == Some(true) {
         return wait(call, STALL_INTERVAL);
     }
-    with_disk(call, machine, |cache| cache.end_sync(sync, file.map(Target::open_file)))
-        .transpose()?;
+    end_sync(call, machine, sync, file)?;
     Ok(done)
+}
+
+/// Ends a sync. As on Linux, each open file reports a failure once, whichever sync has met it.
+fn end_sync(
+    call: &Call,
+    machine: Option<usize>,
+    sync: PendingSync,
+    file: Option<&Target>,
+) -> Result<(), Errno> {
+    let has_failed = || with_disk(call, machine, |cache| cache.has_failed_sync()) == Some(true);
+    let had_failed = has_failed();
+    let ended = with_disk(call, machine, |cache| cache.end_sync(sync, file.map(Target::open_file)));
+    let result = ended.unwrap_or(Ok(()));
+    let Some(target) = file.filter(|_| had_failed || result.is_err()) else { return result };
+
+    if !had_failed {
+        for open_file in call.tracee.open_files(target.info.id) {
+            sys::replace_mark(&open_file, true);
+        }
+    }
+    if sys::replace_mark(&target.file, false) { Err(Errno::EIO) } else { result }
+}
+
+/// Syncs a part of a file for a call that cannot wait first. Returns the nanoseconds that it takes.
+pub(super) fn sync_at_once(
+    call: &Call,
+    target: &Target,
+    range: Range<u64>,
+    kind: SyncKind,
+) -> Result<u64, Errno> {
+    let begun = target.on_disk(call, |cache, file| {
+        (cache.begin_sync(Some(file.serial), range, kind), cache.is_stalled())
+    });
+    match begun {
+        None => Ok(0),
+        Some((_, true)) => Ok(STALL_MAX),
+        Some((sync, false)) => {
+            let length = sync.duration.as_nanos() as u64;
+            end_sync(call, target.info.machine, sync, Some(target)).map(|()| length)
+        }
+    }
 }
 
 /// Syncs a part of a file. When the wait ends, the handler must begin with [`resume_sync`].
@@ -211,13 +255,28 @@ pub(in crate::syscall) fn msync(
 
     // A call can wait for only one sync, so the others end at once.
     for (other, range) in parts {
-        let ended = other.on_disk(call, |cache, file| {
-            let sync = cache.begin_sync(Some(file.serial), range, SyncKind::Data);
-            if cache.is_stalled() { Ok(()) } else { cache.end_sync(sync, Some(file)) }
-        });
-        ended.transpose()?;
+        sync_at_once(call, &other, range, SyncKind::Data)?;
     }
     sync_file(call, target, range, SyncKind::Data)
+}
+
+/// Only `MADV_REMOVE` has a stop. It punches a hole into a mapped file.
+pub(in crate::syscall) fn madvise(
+    call: &mut Call,
+    address: Ptr<u8>,
+    length: u64,
+    advice: i32,
+) -> Handled {
+    if advice != libc::MADV_REMOVE || !address.address.is_multiple_of(PAGE) {
+        return Ok(Outcome::Pass);
+    }
+
+    let addresses = address.address..address.address.saturating_add(length);
+    for (target, range) in mapped_parts(call, &addresses) {
+        let hole = range.start..range.end.next_multiple_of(PAGE).min(target.metadata.len());
+        target.change(call, |cache, file| cache.before_hole(file, hole));
+    }
+    Ok(Outcome::Pass)
 }
 
 /// The parts of files that the caller has mapped at some addresses. Those that it can write get a

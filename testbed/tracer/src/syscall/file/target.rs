@@ -10,7 +10,7 @@ use nix::libc;
 use super::outside;
 use crate::abi::{Fd, Ptr};
 use crate::call::{Call, Failure};
-use crate::disk::{Cache, OpenFile, Outside};
+use crate::disk::{Cache, NameChange, OpenFile, Outside, SyncKind};
 use crate::files::{FileInfo, seen_path};
 use crate::inodes::Origin;
 use crate::sys;
@@ -124,6 +124,29 @@ impl Target {
                 self.note_outside(call);
             }
             None => self.note_outside(call),
+        }
+    }
+
+    /// Notes that a call has set attributes of the file, which was found before that. They enter
+    /// the journal. With `is_new`, the permissions or the times differ from what a write would
+    /// leave, and a power loss can undo that.
+    pub(super) fn note_attributes(&self, call: &mut Call, is_new: bool) {
+        let time = file_time(call);
+        call.cluster.files.update(self.info, |inode| inode.times.changed = time);
+        if self.info.machine != Some(call.tracee.machine) {
+            return;
+        }
+        self.on_disk(call, |cache, file| cache.after_metadata_change(file.serial, SyncKind::Full));
+
+        // A hermetic disk resets all attributes.
+        let can_be_lost = is_new && self.metadata.nlink() > 0 && !call.cluster.is_hermetic;
+        if can_be_lost && let Some(place) = call.cluster.files.place(&seen_path(&self.file)) {
+            let change = NameChange::Attributes {
+                path: place.path,
+                permissions: self.metadata.permissions(),
+                times: self.info.inode.times,
+            };
+            self.on_disk(call, |cache, file| cache.after_name_change(vec![file.serial], change));
         }
     }
 

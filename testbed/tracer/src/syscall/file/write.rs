@@ -8,11 +8,13 @@ use nix::libc;
 use rustix::fs::{OFlags, SeekFrom, fcntl_getfl, seek, tell};
 
 use super::hermetic;
-use super::sync::{SYNCS_WRITES, resume_sync, sync_file};
+use super::sync::{SYNCS_WRITES, resume_sync, sync_at_once, sync_file};
 use super::target::Target;
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, Handled, Outcome, TRANSFER_MAX};
 use crate::disk::{PAGE, SyncKind};
+use crate::files::seen_path;
+use crate::tracee::thread::Wait;
 
 /// Bytes at the start of a write that the log of calls covers. Larger writes mostly fill a file
 /// with zeros.
@@ -24,6 +26,10 @@ impl Target {
         let flags = fcntl_getfl(&self.file).ok()?;
         let is_writable = flags.intersects(OFlags::WRONLY | OFlags::RDWR);
         (self.metadata.is_file() && is_writable).then_some(flags)
+    }
+
+    fn is_append_only(&self, call: &Call) -> bool {
+        call.tracee.append_only.contains(&seen_path(&self.file))
     }
 
     /// The end of the part of a range for which there is space.
@@ -240,20 +246,23 @@ pub(in crate::syscall) fn pass_copy(
         return Err(Errno::ENOSPC.into());
     }
 
-    target.change(call, |cache, file| {
-        if flags.contains(SYNCS_WRITES) {
-            cache.write_back(file.serial);
-        } else {
-            cache.before_write(file, range);
-        }
-    });
-    Ok(Outcome::Pass)
+    target.change(call, |cache, file| cache.before_write(file, range.clone()));
+    if !flags.contains(SYNCS_WRITES) || range.is_empty() {
+        return Ok(Outcome::Pass);
+    }
+
+    // The handler cannot run again after a wait, since the kernel has taken the bytes.
+    let copied = call.perform()?;
+    let kind = target.on_disk(call, |cache, file| cache.journal.sync_of_writes(file.serial));
+    let length = sync_at_once(call, &target, range, kind.unwrap_or(SyncKind::Full))?;
+    Ok(Outcome::ReturnAfter(copied, Wait::delay(call.clock().now() + length)))
 }
 
 pub(in crate::syscall) fn truncate(call: &mut Call, path: Ptr<u8>, length: i64) -> Handled {
     let length = unsigned(length)?;
     let path = call.read_path_at(libc::AT_FDCWD, path)?;
     match Target::at(call, &path, 0) {
+        Some(target) if target.is_append_only(call) => return Ok(Outcome::Return(0)),
         Some(target) if target.metadata.is_file() => {
             hermetic::check_writable(call, &target.file, &path)?;
             target.truncate(call, length);
@@ -268,7 +277,10 @@ pub(in crate::syscall) fn truncate(call: &mut Call, path: Ptr<u8>, length: i64) 
 pub(in crate::syscall) fn ftruncate(call: &mut Call, fd: Fd, length: i64) -> Handled {
     let length = unsigned(length)?;
     let target = Target::of(call, fd)?;
-    if target.flags_for_writing().is_some() {
+    if let Some(flags) = target.flags_for_writing() {
+        if flags.contains(OFlags::APPEND) && target.is_append_only(call) {
+            return Ok(Outcome::Return(0));
+        }
         target.truncate(call, length);
     }
     Ok(Outcome::Pass)
@@ -303,7 +315,8 @@ pub(in crate::syscall) fn fallocate(
         libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE => {
             cache.before_hole(file, start..end.min(size));
         }
-        _ => cache.write_back(file.serial), // The rest of the file moves.
+        libc::FALLOC_FL_UNSHARE_RANGE => {}
+        _ => cache.give_up_content(file.serial), // The rest of the file moves.
     });
     Ok(Outcome::Pass)
 }

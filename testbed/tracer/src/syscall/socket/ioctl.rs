@@ -1,4 +1,5 @@
-//! The requests of `ioctl` about the queues of a socket, and about interfaces (netdevice(7)).
+//! The requests of `ioctl` that need a stop. Most are about the queues of a socket, or about
+//! interfaces (netdevice(7)).
 
 use std::net::Ipv4Addr;
 
@@ -26,6 +27,10 @@ const HARDWARE_ADDRESS: i32 = libc::SIOCGIFHWADDR as i32;
 const ADDRESS: i32 = libc::SIOCGIFADDR as i32;
 const NETMASK: i32 = libc::SIOCGIFNETMASK as i32;
 const BROADCAST: i32 = libc::SIOCGIFBRDADDR as i32;
+const SET_OWNER: i32 = 0x8901; // `FIOSETOWN`
+const SET_GROUP: i32 = 0x8902; // `SIOCSPGRP`
+const CLONE: i32 = libc::FICLONE as i32;
+const CLONE_RANGE: i32 = libc::FICLONERANGE as i32;
 
 /// The requests that need a stop. The placeholder handles the others, such as `FIONBIO`.
 pub(in crate::syscall) const REQUESTS: &[i32] = &[
@@ -42,6 +47,10 @@ pub(in crate::syscall) const REQUESTS: &[i32] = &[
     ADDRESS,
     NETMASK,
     BROADCAST,
+    SET_OWNER,
+    SET_GROUP,
+    CLONE,
+    CLONE_RANGE,
 ];
 
 /// `struct ifreq`.
@@ -78,10 +87,21 @@ pub(in crate::syscall) fn ioctl(
 ) -> Handled {
     match request {
         UNREAD | UNACKNOWLEDGED | UNSENT => measure_queue(call, fd, request, argument.cast()),
+        SET_OWNER | SET_GROUP => set_owner(call, fd),
+        // As on ext4. The host's file system might share blocks behind the back of the disk.
+        CLONE | CLONE_RANGE => Err(Errno::EOPNOTSUPP.into()),
         _ if call.cluster.network.is_none() || Endpoint::of(call, fd).is_err() => Ok(Outcome::Pass),
         LIST => list_interfaces(call, argument.cast()),
         _ => describe_interface(call, request, argument.cast()),
     }
+}
+
+/// Any call that names who gets the signals of a file. Those of an emulated socket never come.
+pub(in crate::syscall) fn set_owner(call: &mut Call, fd: Fd) -> Handled {
+    if call.inet_socket(fd).is_some() {
+        call.note_unmodelled("the signals of a socket (F_SETOWN)");
+    }
+    Ok(Outcome::Pass)
 }
 
 fn measure_queue(call: &mut Call, fd: Fd, request: i32, result: Ptr<u32>) -> Handled {

@@ -1,7 +1,7 @@
 //! `getsockopt` and `setsockopt` of TCP and UDP sockets.
 //!
-//! An option has an effect on the network, or is only stored, or fails with `ENOPROTOOPT` as on a
-//! kernel without it.
+//! An option has an effect on the network, or is stored for other handlers, or fails with
+//! `ENOPROTOOPT` as on a kernel without it. Only one that merely tunes Linux may be ignored.
 
 use std::mem::offset_of;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytemuck::{Pod, Zeroable, bytes_of};
 use nix::errno::Errno;
-use nix::libc::{self, SOL_IP, SOL_IPV6, SOL_SOCKET, SOL_TCP};
+use nix::libc::{self, SOL_IP, SOL_IPV6, SOL_SOCKET, SOL_TCP, SOL_UDP};
 use world::network::{Family, MSS, Options, Protocol, Status, TcpState};
 use world::{Network, SocketId};
 
@@ -41,7 +41,7 @@ struct Linger {
     seconds: u32,
 }
 
-/// The type of an option that is only stored.
+/// The type of an option that is stored by its name.
 enum OptionType {
     /// It is off by default.
     Flag,
@@ -62,6 +62,7 @@ fn stored(level: i32, name: i32) -> Result<OptionType, Errno> {
         (SOL_SOCKET, SO_DEBUG | SO_DONTROUTE | SO_OOBINLINE | SO_TIMESTAMP | SO_TIMESTAMPNS)
         | (SOL_SOCKET, SO_NO_CHECK | SO_RXQ_OVFL)
         | (SOL_TCP, TCP_NODELAY | TCP_CORK | TCP_THIN_LINEAR_TIMEOUTS)
+        | (SOL_UDP, UDP_CORK)
         | (SOL_IP, IP_PKTINFO | IP_RECVERR | IP_RECVTOS | IP_RECVTTL)
         | (SOL_IPV6, IPV6_RECVHOPLIMIT | IPV6_RECVHOPOPTS | IPV6_RECVDSTOPTS | IPV6_RECVRTHDR)
         | (SOL_IPV6, IPV6_RECVPATHMTU | IPV6_FREEBIND | IPV6_FLOWINFO_SEND)
@@ -72,10 +73,11 @@ fn stored(level: i32, name: i32) -> Result<OptionType, Errno> {
 
         (SOL_SOCKET, SO_PRIORITY | SO_MARK | SO_BUSY_POLL | SO_INCOMING_CPU)
         | (SOL_TCP, TCP_DEFER_ACCEPT | TCP_FASTOPEN | TCP_NOTSENT_LOWAT | TCP_WINDOW_CLAMP)
+        | (SOL_UDP, UDP_SEGMENT)
         | (SOL_IP, IP_TOS | IP_MULTICAST_IF)
         | (SOL_IPV6, IPV6_MULTICAST_IF) => OptionType::Number { default: 0 },
 
-        (SOL_SOCKET, SO_RCVLOWAT | SO_SNDLOWAT)
+        (SOL_SOCKET, SO_SNDLOWAT)
         | (SOL_TCP, TCP_QUICKACK)
         | (SOL_IP, IP_MTU_DISCOVER | IP_MULTICAST_ALL)
         | (SOL_IPV6, IPV6_MTU_DISCOVER | IPV6_MULTICAST_ALL) => OptionType::Number { default: 1 },
@@ -101,9 +103,24 @@ pub(super) fn stored_value(options: &Options, level: i32, name: i32) -> Result<i
     })
 }
 
+/// Whether a socket may be bound to an address of another machine.
+pub(super) fn binds_freely(options: &Options) -> bool {
+    let flags = [(SOL_IP, libc::IP_FREEBIND), (SOL_IPV6, libc::IPV6_FREEBIND)];
+    flags.into_iter().any(|(level, name)| stored_value(options, level, name) == Ok(1))
+}
+
+/// Whether an option selects the senders of a multicast group, or joins one in the newer way.
+fn is_source_filter(level: i32, name: i32) -> bool {
+    let of_both = libc::MCAST_JOIN_GROUP..=libc::MCAST_MSFILTER;
+    let of_ipv4 = libc::IP_UNBLOCK_SOURCE..=libc::IP_MSFILTER;
+    (matches!(level, SOL_IP | SOL_IPV6) && of_both.contains(&name))
+        || (level == SOL_IP && of_ipv4.contains(&name))
+}
+
 fn has_level(network: &Network, socket: SocketId, level: i32) -> bool {
     match level {
         SOL_TCP => network.protocol(socket) == Protocol::Tcp,
+        SOL_UDP => network.protocol(socket) == Protocol::Udp,
         SOL_IPV6 => network.family(socket) == Family::V6,
         _ => true,
     }
@@ -131,10 +148,23 @@ pub(in crate::syscall) fn setsockopt(
     let mut options = network.options(socket).clone();
     match set(&mut options, level, name, &value) {
         Ok(()) => network.set_options(socket, options),
+        Err(errno @ Errno::ENOPROTOOPT) if is_source_filter(level, name) => {
+            call.note_unmodelled("multicast with a filter of sources (MCAST_JOIN_GROUP)");
+            return Err(errno.into());
+        }
         Err(errno @ Errno::ENOPROTOOPT) => {
             return call.deny(format!("setsockopt (level {level}, option {name})"), errno);
         }
         Err(errno) => return Err(errno.into()),
+    }
+
+    // Without the cork, a write of nothing sends what waits. Linux reports no error of that.
+    let network = call.network();
+    if (level, name) == (SOL_UDP, libc::UDP_CORK)
+        && stored_value(network.options(socket), level, name) == Ok(0)
+        && network.corked_for(socket).is_some()
+    {
+        let _ = network.send(socket, &[], None);
     }
     Ok(Outcome::Return(0))
 }
@@ -189,6 +219,11 @@ fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Resul
         (SOL_SOCKET, libc::SO_KEEPALIVE) => options.keeps_alive = is_on,
         (SOL_SOCKET, libc::SO_SNDBUF | libc::SO_SNDBUFFORCE) => options.send_buffer = bytes,
         (SOL_SOCKET, libc::SO_RCVBUF | libc::SO_RCVBUFFORCE) => options.receive_buffer = bytes,
+        (SOL_SOCKET, libc::SO_RCVLOWAT) => {
+            // Linux lets the buffer grow, since the bytes could otherwise never arrive.
+            options.receive_low_water = (value as u32 as usize).clamp(1, BUFFER_BYTES.end() / 2);
+            options.receive_buffer = options.receive_buffer.max(2 * options.receive_low_water);
+        }
         (SOL_TCP, libc::TCP_KEEPIDLE) => options.keep_alive_idle = seconds()?,
         (SOL_TCP, libc::TCP_KEEPINTVL) => options.keep_alive_interval = seconds()?,
         (SOL_TCP, libc::TCP_KEEPCNT) => options.keep_alive_count = within(COUNTS)?,
@@ -212,6 +247,10 @@ fn set_number(options: &mut Options, level: i32, name: i32, value: i32) -> Resul
                 OptionType::Byte { least, .. } => within(least..=u8::MAX.into())?.cast_signed(),
             };
             options.others.insert((level, name), value);
+            if matches!((level, name), (SOL_IP, libc::IP_RECVERR) | (SOL_IPV6, libc::IPV6_RECVERR))
+            {
+                options.reports_errors = is_on;
+            }
         }
     }
     Ok(())
@@ -292,6 +331,7 @@ fn get_number(
         (SOL_SOCKET, libc::SO_KEEPALIVE) => options.keeps_alive.into(),
         (SOL_SOCKET, libc::SO_SNDBUF) => options.send_buffer as i32,
         (SOL_SOCKET, libc::SO_RCVBUF) => options.receive_buffer as i32,
+        (SOL_SOCKET, libc::SO_RCVLOWAT) => options.receive_low_water as i32,
         (SOL_TCP, libc::TCP_KEEPIDLE) => options.keep_alive_idle.as_secs() as i32,
         (SOL_TCP, libc::TCP_KEEPINTVL) => options.keep_alive_interval.as_secs() as i32,
         (SOL_TCP, libc::TCP_KEEPCNT) => options.keep_alive_count as i32,

@@ -70,7 +70,7 @@ pub(in crate::syscall) fn recvmsg(
 
 fn receive(call: &mut Call, fd: Fd, buffers: &[IoVec], details: Details, flags: i32) -> Handled {
     let endpoint = Endpoint::of(call, fd)?;
-    check_queue(flags)?;
+    check_queue(call, &endpoint, flags)?;
 
     // Without `MSG_WAITALL`, the first byte ends the wait.
     let wants_all = flags & (libc::MSG_WAITALL | libc::MSG_PEEK) == libc::MSG_WAITALL;
@@ -101,7 +101,7 @@ pub(in crate::syscall) fn recvmmsg(
     timeout: Ptr<TimeSpec>,
 ) -> Handled {
     let endpoint = Endpoint::of(call, fd)?;
-    check_queue(flags)?;
+    check_queue(call, &endpoint, flags)?;
     if count == 0 {
         return Ok(Outcome::Return(0));
     }
@@ -131,7 +131,14 @@ pub(in crate::syscall) fn recvmmsg(
 }
 
 /// No socket has urgent data or queued errors, and a call never waits for those.
-fn check_queue(flags: i32) -> Result<(), Errno> {
+fn check_queue(call: &mut Call, endpoint: &Endpoint, flags: i32) -> Result<(), Errno> {
+    if flags & libc::MSG_ERRQUEUE != 0
+        && let Kind::Inet(socket) = endpoint.kind
+        && call.network().has_queued_error(socket)
+    {
+        call.note_unmodelled("the queue of errors of a socket (MSG_ERRQUEUE)");
+    }
+
     match flags & (libc::MSG_OOB | libc::MSG_ERRQUEUE) {
         0 => Ok(()),
         libc::MSG_OOB => Err(Errno::EINVAL),
@@ -200,6 +207,10 @@ fn take_from_network(
     limit: usize,
     flags: i32,
 ) -> Result<Message, Failure> {
+    if is_below_low_water(call, endpoint, socket, limit, flags)? {
+        return Err(Errno::EAGAIN.into());
+    }
+
     let peeks = flags & libc::MSG_PEEK != 0;
     let received = call.network().receive(socket, limit, peeks)?;
 
@@ -215,14 +226,30 @@ fn take_from_network(
     }
 
     Ok(Message {
+        controls: control::of_received(call, socket, &received),
         bytes: received.bytes,
         truncated: received.truncated,
         sender: received.source.map(address::encode).unwrap_or_default(),
-        controls: received
-            .destination
-            .map(|to| control::of_received(call, socket, to, received.fields))
-            .unwrap_or_default(),
     })
+}
+
+/// Whether a read of at most `limit` bytes must wait for the bytes that `SO_RCVLOWAT` asks for.
+fn is_below_low_water(
+    call: &mut Call,
+    endpoint: &Endpoint,
+    socket: SocketId,
+    limit: usize,
+    flags: i32,
+) -> Result<bool, Failure> {
+    let network = call.network();
+    let wanted = network.options(socket).receive_low_water.min(limit);
+    Ok(wanted > 1
+        && network.status(socket).unread < wanted
+        && network.readiness(socket).events & Readiness::READ_CLOSED == 0
+        && flags & libc::MSG_DONTWAIT == 0
+        && !call.has_timed_out()
+        && endpoint.is_stream(call)?
+        && call.is_blocking(endpoint.fd)?)
 }
 
 fn write_details(call: &Call, details: Details, message: &Message) -> Result<(), Errno> {

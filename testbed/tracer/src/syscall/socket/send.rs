@@ -1,5 +1,6 @@
 //! The calls that send.
 
+use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
@@ -11,13 +12,20 @@ use world::SocketId;
 use super::address::Address;
 use super::endpoint::{Endpoint, Kind};
 use super::message::{BatchEntry, Control, Header};
+use super::options::stored_value;
 use super::{control, dns, netlink, unix};
 use crate::abi::{Fd, IoVec, Ptr};
 use crate::call::{Call, Failure, Handled};
+use crate::interface::ETHERNET_MTU;
 use crate::syscall::file;
 
 /// Bytes that one step offers to a socket whose room is unknown.
 const STEP_BYTES: usize = 64 << 10;
+
+const URGENT_DATA: &str = "urgent data (MSG_OOB)";
+
+/// The payload of a datagram that fills a frame of Ethernet, after the headers of IPv4 and UDP.
+const UNFRAGMENTED_MAX: usize = ETHERNET_MTU as usize - 28;
 
 #[derive(Default)]
 pub(super) struct Message {
@@ -97,6 +105,9 @@ fn send(call: &mut Call, fd: Fd, message: &Message, flags: i32) -> Handled {
         // The tracer adds only the rest of a stream that did not fit at once.
         Kind::Kernel(copy) if done == 0 && !is_taken_over => {
             message.check(call)?;
+            if flags & libc::MSG_OOB != 0 {
+                call.note_unmodelled(URGENT_DATA);
+            }
             let sent = unix::perform_without_blocking(call, copy)?;
             unix::on_rights_sent(call, &message.rights)?;
             Ok(sent)
@@ -191,11 +202,14 @@ pub(super) fn send_bytes(
     flags: i32,
 ) -> Result<usize, Failure> {
     if flags & libc::MSG_OOB != 0 {
-        return call.deny("send (MSG_OOB)", Errno::EOPNOTSUPP);
+        if endpoint.is_stream(call)? {
+            call.note_unmodelled(URGENT_DATA);
+        }
+        return Err(Errno::EOPNOTSUPP.into());
     }
     // As on a kernel where TCP Fast Open is turned off.
     if flags & libc::MSG_FASTOPEN != 0 {
-        return Err(Errno::EOPNOTSUPP.into());
+        return call.deny("send (MSG_FASTOPEN)", Errno::EOPNOTSUPP);
     }
 
     let is_stream = endpoint.is_stream(call)?;
@@ -203,7 +217,7 @@ pub(super) fn send_bytes(
         Kind::Inet(socket) if is_stream => {
             call.network().send(*socket, bytes, None).map_err(Failure::from)
         }
-        Kind::Inet(socket) => send_datagram(call, *socket, bytes, message),
+        Kind::Inet(socket) => send_datagram(call, *socket, bytes, message, flags),
         Kind::Netlink => netlink::send(call, endpoint.fd, bytes),
         Kind::Kernel(copy) => {
             rustix::net::send(copy, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
@@ -224,15 +238,36 @@ fn send_datagram(
     socket: SocketId,
     bytes: &[u8],
     message: &Message,
+    flags: i32,
 ) -> Result<usize, Failure> {
+    let own_address = call.machine().address;
     let network = call.network();
-    let to = match &message.destination {
-        Some(address) => address.as_destination(network, socket)?,
-        None => network.peer_address(socket).map_err(|_| Errno::EDESTADDRREQ)?,
+    let to = match (network.corked_for(socket), &message.destination) {
+        (Some(to), _) => to,
+        (None, Some(address)) => address.as_destination(network, socket)?,
+        (None, None) => network.peer_address(socket).map_err(|_| Errno::EDESTADDRREQ)?,
     };
-    let fields = control::fields_to_send(network.options(socket), to.ip(), &message.controls)?;
+    let options = network.options(socket);
+    let framing = control::framing(options, to.ip(), &message.controls, flags)?;
 
-    let send = |call: &mut Call| Ok(call.network().send_with(socket, bytes, Some(to), fields)?);
+    let ip = to.ip().to_canonical();
+    let forbids_fragments = matches!(
+        stored_value(options, libc::SOL_IP, libc::IP_MTU_DISCOVER)?,
+        libc::IP_PMTUDISC_DO | libc::IP_PMTUDISC_PROBE
+    );
+    let longest = framing.segment.map_or(bytes.len(), |segment| bytes.len().min(segment.get()));
+    if forbids_fragments && longest > UNFRAGMENTED_MAX && !ip.is_loopback() && ip != own_address {
+        return Err(Errno::EMSGSIZE.into());
+    }
+
+    // Servers name the address at which a request has arrived, which the route nearly always has.
+    let bound = network.local_address(socket).ip().to_canonical();
+    let of_route = if ip.is_loopback() { Ipv4Addr::LOCALHOST } else { own_address };
+    if control::source(&message.controls).is_some_and(|ip| ip != of_route && ip != bound) {
+        call.note_unmodelled("another source address for one datagram (IP_PKTINFO)");
+    }
+
+    let send = |call: &mut Call| Ok(call.network().send_with(socket, bytes, Some(to), framing)?);
     if to == call.machine().dns().into() {
         dns::serve(call, socket, bytes, send)
     } else {

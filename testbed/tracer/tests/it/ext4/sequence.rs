@@ -23,10 +23,10 @@ const SETUP: [&str; 6] = [
 const PATHS: [&str; 9] = ["a", "a", "a", "a", "b", "b", "c", "d/a", "e/a"];
 
 #[rustfmt::skip]
-const CALLS: [&str; 30] = [
+const CALLS: [&str; 32] = [
     "write", "write", "write", "append", "append", "append", "rewrite", "store",
     "truncate", "allocate", "punch",
-    "create", "create", "rename", "rename", "link", "remove", "directory",
+    "create", "create", "rename", "rename", "exchange", "chmod", "link", "remove", "directory",
     "fsync", "fsync", "fdatasync", "fdatasync", "sync-directory", "write-synchronously",
     "store-msync", "write-direct", "send", "send", "start", "wait",
 ];
@@ -86,7 +86,7 @@ fn step(unit: u64, synchronous_write: &str, rng: &mut ChaCha12Rng) -> Vec<String
         "directory" => vec![["mkdir e", "remove d", "rename d e"].choose(rng).unwrap().to_string()],
         "sync-directory" => vec![format!("{name} {}", [".", "d"].choose(rng).unwrap())],
         "write-synchronously" => vec![call(synchronous_write)],
-        "link" => vec![format!("link {path} {other}")],
+        "link" | "exchange" => vec![format!("{name} {path} {other}")],
 
         // These may begin a transfer, which would race with the next commit.
         "rename" => vec![format!("rename {path} {other}"), format!("wait {other}")],

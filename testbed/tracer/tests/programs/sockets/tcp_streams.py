@@ -170,3 +170,16 @@ def send_file(listener, client, server):
 
     later(lambda: (os.sendfile(client.fileno(), file.fileno(), None, 1 << 30), client.close()))
     yield read_all(server) == BULK[4:]
+
+
+@case(connection)
+def low_water(listener, client, server):
+    server.setsockopt(SOL_SOCKET, SO_RCVLOWAT, 4)
+    client.send(b"ab")
+    settle()
+    yield events(server), server.recv(1, MSG_DONTWAIT)
+    later(lambda: client.send(b"cdef"))
+    yield server.recv(9), server.getsockopt(SOL_SOCKET, SO_RCVLOWAT)
+    client.send(b"g")
+    later(client.close)
+    yield server.recv(9)

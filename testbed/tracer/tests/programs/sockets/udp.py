@@ -3,11 +3,16 @@
 import ctypes
 import struct
 import termios
+import time
 from socket import *
 
 from cases import *
 
 IP_PKTINFO = 8
+IP_RECVERR = 11
+SO_TIMESTAMP = 29
+UDP_CORK = 1
+UDP_SEGMENT = 103
 MSG_WAITFORONE = 0x10000
 
 
@@ -75,6 +80,56 @@ def overflow(sender, receiver):
 def destination(sender, receiver):
     receiver.setsockopt(SOL_IP, IP_PKTINFO, 1)
     yield sender.send(b"x"), receiver.recvmsg(9, 64)[:3]
+
+
+def waiting(receiver):
+    settle()
+    return list(iter(lambda: attempt(receiver.recv, 99, MSG_DONTWAIT), "EAGAIN"))
+
+
+@case(pair)
+def corks(sender, receiver):
+    yield sender.send(b"a", MSG_MORE), sender.send(b"b", MSG_MORE), waiting(receiver)
+    yield sender.send(b"c"), sender.send(b"d"), waiting(receiver)
+
+    sender.setsockopt(SOL_UDP, UDP_CORK, 1)
+    yield sender.send(b"e"), sender.send(b"f"), waiting(receiver)
+    yield sender.getsockopt(SOL_UDP, UDP_CORK), sender.setsockopt(SOL_UDP, UDP_CORK, 0)
+    yield waiting(receiver)
+
+    yield sender.send(bytes(40_000), MSG_MORE), attempt(sender.send, bytes(40_000))
+    yield sender.send(b"g"), waiting(receiver)
+
+    unconnected = socket(type=SOCK_DGRAM)
+    yield unconnected.sendto(b"h", MSG_MORE, receiver.getsockname()), unconnected.send(b"i")
+    yield waiting(receiver)
+
+
+@case(pair)
+def segments(sender, receiver):
+    yield sender.sendmsg([b"abcde"], [(SOL_UDP, UDP_SEGMENT, struct.pack("H", 2))])
+    sender.setsockopt(SOL_UDP, UDP_SEGMENT, 3)
+    yield sender.send(b"fghi"), waiting(receiver)
+
+
+@case(pair)
+def refused_on_request(sender, receiver):
+    receiver.close()
+    unconnected = socket(type=SOCK_DGRAM)
+    unconnected.setsockopt(SOL_IP, IP_RECVERR, 1)
+    unconnected.sendto(b"x", sender.getpeername())
+    settle()
+    yield events(unconnected), attempt(unconnected.recv, 9)
+
+
+@case(pair)
+def time_of_arrival(sender, receiver):
+    receiver.setsockopt(SOL_SOCKET, SO_TIMESTAMP, 1)
+    settle()  # Linux turns its stamps on in the background.
+    sender.send(b"x")
+    time.sleep(0.3)
+    seconds, microseconds = struct.unpack("qq", receiver.recvmsg(9, 64)[1][0][2])
+    yield 0.1 < time.time() - seconds - microseconds / 1e6 < 60
 
 
 @case(pair)
