@@ -208,6 +208,14 @@ class NamesBeforeManyOthers(Names):
             os.unlink(self.dir + "/filler")
 
 
+class NamesBeforeTooManyOthers(Names):
+    def create(self, name):
+        super().create(name)
+        for _ in range(1025 if len(self.load()) == 1 else 0):
+            open(self.dir + "/filler", "w").close()
+            os.unlink(self.dir + "/filler")
+
+
 class NamesBeforeFifo(Names):
     def create(self, name):
         super().create(name)

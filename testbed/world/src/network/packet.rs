@@ -45,12 +45,18 @@ pub enum Body {
 }
 
 /// The fields of an IP header that the sender of a datagram can set, and its receiver can read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IpFields {
     /// The hop limit, or time to live. There is no router that would lower it.
     pub hop_limit: u8,
     /// The traffic class, or type of service.
     pub traffic_class: u8,
+}
+
+impl Default for IpFields {
+    fn default() -> Self {
+        Self { hop_limit: 64, traffic_class: 0 }
+    }
 }
 
 /// A TCP segment. Sequence numbers have 64 bits, and never wrap.
