@@ -4,53 +4,49 @@
 //! DIGEST/files        all layers of an image, flattened
 //! DIGEST/image.json   its settings, and the owners of its files
 //! sources/HASH        the digest of what an engine, a registry or an archive has given
+//! unfinished-*        an image that is being unpacked or removed
 //! ```
 //!
 //! An image is untrusted input. Its digest is that of its config, which has the hashes of its
 //! layers, and those are verified. So no archive can put other files in the place of an image.
+//! An image that is damaged in the cache is unpacked again.
 //!
 //! | file | content |
 //! |---|---|
+//! | `cache.rs` | the directories of the cache, which processes share |
 //! | `source.rs` | archives, and the programs that fetch an image |
 //! | `archive.rs` | the formats of `docker save` and of OCI |
 //! | `layer.rs` | the files of a layer |
 //! | `user.rs` | the accounts in an image |
 
 mod archive;
+mod cache;
 mod layer;
 mod source;
 mod user;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use oci_spec::image::{Arch, Config, Os};
 use parking_lot::Mutex;
 use root::Owners;
 use serde::{Deserialize, Serialize};
 use testbed::notice;
-use testbed::paths::Cache;
-use testbed::run::repeat::hash;
 
 use self::archive::Archive;
+use self::cache::ImageCache;
 use self::layer::Tree;
 use self::source::Source;
 pub(crate) use self::user::Account;
 use crate::error::ImageError;
+use crate::host::data::fingerprint;
 
 const FILES: &str = "files";
 const DESCRIPTION: &str = "image.json";
-const SOURCES: &str = "sources";
-const UNFINISHED: &str = "unfinished-";
-
-/// Each build makes a new image. Beyond this number, those go that no run has used for this time.
-const IMAGES_KEPT: usize = 12;
-const UNUSED_AFTER: Duration = Duration::from_hours(1);
 
 /// An image in the cache.
 #[derive(Debug, Serialize, Deserialize)]
@@ -61,6 +57,8 @@ pub(crate) struct Image {
     /// The `test` of its `HEALTHCHECK`, which only Docker's format has.
     pub(crate) health_test: Vec<String>,
     pub(crate) owners: Arc<Owners>,
+    /// The fingerprint of its files, as they were unpacked.
+    fingerprint: String,
     /// Its directory in the cache.
     #[serde(skip)]
     dir: PathBuf,
@@ -113,44 +111,40 @@ impl Image {
     }
 
     fn load(name: &str, dir: &Path) -> Result<Self, ImageError> {
-        let cache = Cache::Images.dir().ok_or(ImageError::NoCache)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(cache.join(SOURCES))?;
-        let cache = cache.canonicalize()?;
-
-        let note_of = |source: &Source| cache.join(SOURCES).join(hash(source));
-        let cached = |source: &Source| {
-            Self::open(&cache.join(fs::read_to_string(note_of(source)).ok()?)).ok()
-        };
+        let cache = ImageCache::open()?;
+        let cached = |source: &Source| Self::open(&cache.dir_of(source)?);
         let source = Source::of(name, dir, |source| cached(source).is_some())?;
         if let Some(image) = cached(&source) {
             return Ok(image);
         }
 
         notice!("unpacking the image {name}");
-        make_room(&cache);
-        let work = tempfile::Builder::new().prefix(UNFINISHED).tempdir_in(&cache)?;
+        cache.make_room();
+        let work = cache.begin_work()?;
         let archive = Archive::open(&source.export(work.path())?, work.path())?;
         let image = Self::unpack(&archive, &cache, work.path())?;
 
-        fs::write(note_of(&source), image.dir.file_name().unwrap_or_default().as_encoded_bytes())?;
+        cache.remember(&source, &image.dir)?;
         Ok(image)
     }
 
-    fn open(dir: &Path) -> io::Result<Self> {
-        let image = serde_json::from_slice(&fs::read(dir.join(DESCRIPTION))?)?;
-        Ok(Self { dir: dir.to_owned(), ..image })
+    /// The image in a directory of the cache, unless it is missing or damaged.
+    fn open(dir: &Path) -> Option<Self> {
+        let image: Self = serde_json::from_slice(&fs::read(dir.join(DESCRIPTION)).ok()?).ok()?;
+        let is_intact = fingerprint(&dir.join(FILES)).ok()? == image.fingerprint;
+        is_intact.then(|| Self { dir: dir.to_owned(), ..image })
     }
 
     /// Adds the image of an archive to the cache, unless that has it.
-    fn unpack(archive: &Archive, cache: &Path, work: &Path) -> Result<Self, ImageError> {
+    fn unpack(archive: &Archive, cache: &ImageCache, work: &Path) -> Result<Self, ImageError> {
         let content = archive.content()?;
         let (os, arch) = (content.config.os(), content.config.architecture());
         if (os, arch) != (&Os::Linux, &Arch::Amd64) {
             return Err(ImageError::Platform(format!("{os}/{arch}")));
         }
 
-        let dir = cache.join(&content.hash);
-        if let Ok(image) = Self::open(&dir) {
+        let dir = cache.dir(&content.hash);
+        if let Some(image) = Self::open(&dir) {
             return Ok(image);
         }
 
@@ -165,6 +159,7 @@ impl Image {
             config: content.config.config().clone().unwrap_or_default(),
             health_test: content.health_test,
             owners: Arc::new(tree.into_owners()),
+            fingerprint: fingerprint(&draft.join(FILES))?,
             dir,
         };
         fs::write(draft.join(DESCRIPTION), serde_json::to_vec(&image).map_err(io::Error::from)?)?;
@@ -173,11 +168,16 @@ impl Image {
         #[cfg(target_os = "linux")]
         rustix::fs::syncfs(File::open(&draft)?).map_err(io::Error::from)?;
 
-        // Another process may have unpacked it meanwhile.
-        match fs::rename(&draft, &image.dir) {
-            Ok(()) => Ok(image),
-            Err(error) => Self::open(&image.dir).map_err(|_| error.into()),
+        // Another process may have unpacked it meanwhile, and may be using it.
+        let _lock = cache.lock()?;
+        if let Some(other) = Self::open(&image.dir) {
+            return Ok(other);
         }
+        if image.dir.symlink_metadata().is_ok() {
+            fs::rename(&image.dir, work.join("damaged"))?;
+        }
+        fs::rename(&draft, &image.dir)?;
+        Ok(image)
     }
 }
 
@@ -190,29 +190,5 @@ pub fn health_check(test: &[String]) -> Vec<String> {
             vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
         }
         _ => Vec::new(),
-    }
-}
-
-/// Removes the images that are out of use, and what an interrupted process has left.
-fn make_room(cache: &Path) {
-    let mut images = Vec::new();
-    for entry in fs::read_dir(cache).into_iter().flatten().flatten() {
-        let used = entry.metadata().and_then(|dir| dir.modified());
-        let age = used.ok().and_then(|used| used.elapsed().ok()).unwrap_or_default();
-
-        let is_unfinished = entry.file_name().as_encoded_bytes().starts_with(UNFINISHED.as_bytes());
-        if is_unfinished && age > UNUSED_AFTER {
-            let _ = fs::remove_dir_all(entry.path());
-        } else if !is_unfinished && entry.path().join(DESCRIPTION).exists() {
-            images.push((age, entry.path()));
-        }
-    }
-
-    images.sort();
-    for (_, dir) in images.iter().skip(IMAGES_KEPT).filter(|(age, _)| *age > UNUSED_AFTER) {
-        // An image that is half removed must not keep its name.
-        let name = dir.file_name().unwrap_or_default().display();
-        let doomed = cache.join(format!("{UNFINISHED}{name}"));
-        let _ = fs::rename(dir, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
     }
 }

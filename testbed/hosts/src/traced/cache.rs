@@ -41,6 +41,8 @@ pub(super) struct Entry<'a> {
 #[derive(Serialize, Deserialize)]
 struct Manifest<T> {
     inputs: BTreeMap<PathBuf, Input>,
+    /// The fingerprint of the entry's files.
+    files: String,
     result: T,
 }
 
@@ -93,11 +95,12 @@ impl<'a> Entry<'a> {
         Ok(Some(result))
     }
 
-    /// The result in the manifest, if none of its inputs has changed.
+    /// The result in the manifest, if none of its inputs has changed, and its files are intact.
     fn valid_result<T: DeserializeOwned>(&self) -> Option<T> {
-        let Manifest { inputs, result } =
+        let Manifest { inputs, files, result } =
             serde_json::from_slice(&fs::read(self.dir.join(MANIFEST)).ok()?).ok()?;
-        inputs.iter().all(|(path, then)| Input::of(path, then.is_listed) == *then).then_some(result)
+        let is_current = inputs.iter().all(|(path, then)| Input::of(path, then.is_listed) == *then);
+        (is_current && data::fingerprint(&self.dir.join(FILES)).ok()? == files).then_some(result)
     }
 
     /// Copies the sandbox into the entry, which is valid while the `seen` paths are unchanged.
@@ -128,7 +131,8 @@ impl<'a> Entry<'a> {
 
         self.make_room()?;
         data::copy(self.sandbox, &self.dir.join(FILES)).map_err(io::Error::other)?;
-        fs::write(self.dir.join(MANIFEST), serde_json::to_vec(&Manifest { inputs, result })?)
+        let files = data::fingerprint(&self.dir.join(FILES))?;
+        fs::write(self.dir.join(MANIFEST), serde_json::to_vec(&Manifest { inputs, files, result })?)
     }
 
     /// Removes an earlier version of this entry, and the oldest others.

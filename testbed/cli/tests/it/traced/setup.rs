@@ -60,6 +60,19 @@ fn run_is_the_same_with_and_without_the_cache() {
     assert_eq!(entries(&site), stored);
 }
 
+/// Regression: the run got the damaged files.
+#[test]
+#[ignore = "needs virtual time"]
+fn damaged_entry_is_made_again() {
+    let site = site("echo whole", "");
+    assert_eq!(made(&site, "--seed 1"), "whole");
+
+    for damage in ["rm files/n1/data/made", ": > files/n1/data/made", "rm -r files"] {
+        site.shell(&format!("cd .cache/splitbrain/setup/* && {damage}")).assert(0, &[]);
+        assert_eq!(made(&site, "--seed 1"), "whole", "{damage}");
+    }
+}
+
 #[test]
 #[ignore = "needs virtual time"]
 fn every_changed_input_makes_the_setup_run_again() {
