@@ -4,7 +4,7 @@ use kv_core::NodeId;
 use serde::Deserialize;
 use strum::VariantNames as _;
 use testbed::problem::{Located, Problem, Span, of_toml, out_of_range};
-use testbed::spec::scenario::{Draws, Scenario};
+use testbed::spec::scenario::{Draws, FAULTS_MAX, Scenario};
 use testbed::workload::WorkloadKind;
 use testbed::workload::script::level;
 use toml::Spanned;
@@ -80,6 +80,11 @@ pub fn steps(scenario: &Scenario) -> Vec<DirectedStep> {
 pub(in crate::system) fn read(text: &str, draws: &Draws, scenario: &mut Scenario) -> Located<()> {
     let file: File = toml::from_str(text).map_err(of_toml)?;
     let Some(first) = file.step.first().map(Spanned::span) else { return Ok(()) };
+
+    if file.step.len() > FAULTS_MAX {
+        let allowed = format!("at most {FAULTS_MAX}");
+        return Err((first, Problem::range("the number of steps", file.step.len(), allowed)));
+    }
 
     let workload = &scenario.workload;
     let has_operations = !workload.script.is_empty() || workload.kind != WorkloadKind::REGISTER;

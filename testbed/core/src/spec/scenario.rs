@@ -71,7 +71,7 @@ pub use self::sut::{SystemHooks, SystemUnderTest};
 pub use self::target::{Group, Target};
 pub use self::topology::{Cluster, Part, Scope, Topology};
 pub use self::upgrade::Upgrade;
-pub use self::validate::{default_availability_timeout, is_harmless_setting};
+pub use self::validate::{FAULTS_MAX, default_availability_timeout, is_harmless_setting};
 use crate::date::Date;
 use crate::name::Name;
 use crate::spec::known_failure::KnownFailure;

@@ -14,7 +14,7 @@ impl SystemUnderTest {
     /// # Errors
     /// One line that names the file, the line, the invalid value and the allowed ones.
     pub fn load(&self, path: &Path) -> Result<ScenarioFile, ScenarioError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ScenarioError::Unreadable {
+        let text = user_files::read_text(path).map_err(|source| ScenarioError::Unreadable {
             path: path.to_owned(),
             source,
             known: self.names(),
@@ -111,7 +111,11 @@ impl Scenario {
 fn leaves_workload_open(name_or_file: &str) -> Option<bool> {
     let file: toml::Table = match suite::find(name_or_file) {
         Some(shipped) => shipped.text.parse().ok()?,
-        None => std::fs::read_to_string(name_or_file).ok()?.parse().ok()?,
+        None => {
+            let text = user_files::read_text(name_or_file).ok()?;
+            validate::check_text(&text).ok()?;
+            text.parse().ok()?
+        }
     };
     let field = |name: &str| file.get("workload")?.get(name);
     Some(field("kind").is_none() && field("script").is_none())

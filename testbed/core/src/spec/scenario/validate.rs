@@ -5,6 +5,7 @@ mod exercise;
 mod expect;
 mod faults;
 mod script;
+mod size;
 mod trust;
 mod upgrade;
 mod workload;
@@ -15,6 +16,8 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::DeTable;
 
+pub use self::size::FAULTS_MAX;
+pub(super) use self::size::check_text;
 pub use self::trust::is_harmless_setting;
 pub use self::workload::default_availability_timeout;
 use super::file::{self, WrittenPeriodic};
@@ -42,6 +45,7 @@ pub(super) fn parse(
 }
 
 fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Located<ScenarioFile> {
+    check_text(text)?;
     let mut document = DeTable::parse(text).map_err(of_toml)?;
 
     // The format refuses unknown fields, so those that it cannot know are taken out first.
@@ -98,6 +102,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     if let Some(written) = written.random {
         draws = Draws::Random(random(written, has_faults, &scenario)?);
     }
+    let nemesis_at = written.nemesis.as_ref().map(Spanned::span).unwrap_or_default();
     if let Some(written) = written.nemesis {
         draws = Draws::Periodic(nemesis(written, &draws, &scenario)?);
     }
@@ -106,6 +111,9 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     }
 
     scenario.faults = faults::all(&scenario, written.fault, kinds)?;
+    if let Draws::Periodic(nemesis) = &draws {
+        size::check_nemesis(nemesis, &scenario).map_err(|problem| (nemesis_at, problem))?;
+    }
     if has_sections {
         sut.hooks.read_sections(text, &draws, &mut scenario)?;
     }

@@ -4,10 +4,12 @@ mod kind;
 mod targets;
 mod times;
 
+use std::collections::BTreeMap;
+
 use toml::Spanned;
 
 pub(super) use self::kind::{take_kinds, with_kinds};
-use super::{trust, upgrade};
+use super::{size, trust, upgrade};
 use crate::problem::{Located, Problem, Span, contradiction};
 use crate::spec::scenario::fault::read::Field;
 use crate::spec::scenario::file::fault::{self as file, FaultFields, Until};
@@ -23,16 +25,25 @@ pub(super) fn all(
     written: Vec<Spanned<FaultFields>>,
     kinds: Vec<Vec<Field<'_>>>,
 ) -> Located<Vec<ScheduledFault>> {
-    let mut faults = scenario.faults.clone(); // Those of `rolling` come first.
-    for (written, kinds) in written.into_iter().zip(kinds) {
-        let span = written.span();
-        let fault = scheduled_fault(scenario, written, kinds)?;
+    size::check_count(scenario.faults.len() + written.len()).map_err(|problem| (0..0, problem))?;
 
-        if let Some(twin) = faults.iter().position(|other| *other == fault) {
+    let mut stated = Vec::new();
+    for (written, kinds) in written.into_iter().zip(kinds) {
+        stated.push((written.span(), scheduled_fault(scenario, written, kinds)?));
+    }
+    size::check_overlap(&stated)?;
+
+    // Those of `rolling` come first. Only faults that are due at the same time can be the same.
+    let mut faults: Vec<ScheduledFault> = Vec::new();
+    let mut by_start: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (span, fault) in scenario.faults.iter().map(|fault| (0..0, fault.clone())).chain(stated) {
+        let simultaneous = by_start.entry(fault.due()).or_default();
+        if let Some(twin) = simultaneous.iter().find(|other| faults[**other] == fault) {
             let why =
                 format!("is the same as fault {}, and adds nothing to it; remove one", twin + 1);
             return Err((span, Problem::contradiction("this fault", why)));
         }
+        simultaneous.push(faults.len());
         faults.push(fault);
     }
     Ok(faults)

@@ -83,11 +83,14 @@ fn step(written: file::Step, workload: &WorkloadSettings, client: &Client) -> Lo
         return Err(contradiction(key, function.name(), why));
     }
 
-    let is_known = |number| {
-        let key = key.get_ref();
-        *key == format!("k{number}") || (client.odd_keys && *key == odd_key(number))
+    let name = key.get_ref();
+    let number =
+        name.split(|letter: char| !letter.is_ascii_digit()).find_map(|part| part.parse().ok());
+    let is_known = |number: u32| {
+        number < workload.keys
+            && (*name == format!("k{number}") || (client.odd_keys && *name == odd_key(number)))
     };
-    if !(0..workload.keys).any(is_known) {
+    if !number.is_some_and(is_known) {
         let allowed = format!("\"k0\" to \"k{}\"", workload.keys - 1);
         return Err(out_of_range(key, "the key", allowed));
     }
