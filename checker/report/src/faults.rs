@@ -1,5 +1,7 @@
 //! Faults as bands of the timeline.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -19,8 +21,6 @@ pub(crate) struct Fault {
     /// Equal to `from` for a fault that is instantaneous.
     pub(crate) to: u64,
     pub(crate) text: String,
-    #[serde(skip)]
-    number: Option<u64>,
     /// What the event of its end calls it, such as "the pause of n1".
     #[serde(skip)]
     name: Option<String>,
@@ -40,6 +40,7 @@ impl Fault {
 /// links.
 pub(crate) fn faults(run: &Run) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
+    let mut positions: BTreeMap<u64, usize> = BTreeMap::new(); // By the number of the fault.
     for event in &run.events {
         let at = run.clock.of_node(event);
         let NodeEventKind::Other { kind, fields } = &event.kind else {
@@ -48,19 +49,21 @@ pub(crate) fn faults(run: &Run) -> Vec<Fault> {
         // A service has no lane that could show its losses.
         if kind == "disk_loss" && event.node.is_none() {
             let text = text::shortened(&event.kind.sentence(false).unwrap_or_default(), TEXT_MAX);
-            faults.push(Fault { from: at, to: at, text, number: None, name: None });
+            faults.push(Fault { from: at, to: at, text, name: None });
         }
         if kind != "fault" {
             continue;
         }
 
         let number = fields.get("fault").and_then(Value::as_u64);
-        let known = faults.iter_mut().rfind(|fault| number.is_some() && fault.number == number);
+        let known = number.and_then(|number| positions.get(&number).copied());
         match (fields.get("phase").and_then(Value::as_str), known) {
             (Some("begin") | None, _) | (_, None) => {
-                faults.push(Fault { from: at, to: at, text: text(fields), number, name: None })
+                positions.extend(number.map(|number| (number, faults.len())));
+                faults.push(Fault { from: at, to: at, text: text(fields), name: None })
             }
-            (phase, Some(fault)) => {
+            (phase, Some(position)) => {
+                let fault = &mut faults[position];
                 fault.to = at;
                 fault.name = (phase == Some("end")).then(|| text(fields));
             }
@@ -129,13 +132,7 @@ fn nemesis(run: &Run) -> Vec<Fault> {
         if lasts && open.len() < OPEN_MAX {
             open.push(OpenFault { action, index: faults.len() });
         }
-        faults.push(Fault {
-            from: at,
-            to: if lasts { end } else { at },
-            text,
-            number: None,
-            name: None,
-        });
+        faults.push(Fault { from: at, to: if lasts { end } else { at }, text, name: None });
     }
     faults
 }
@@ -175,13 +172,7 @@ fn links(run: &Run) -> Vec<Fault> {
         parts.extend(cut.iter().map(|(from, to)| format!("n{from} cannot reach n{to}")));
         is_open = !parts.is_empty();
         if is_open {
-            faults.push(Fault {
-                from: at,
-                to: run.end(),
-                text: parts.join(", "),
-                number: None,
-                name: None,
-            });
+            faults.push(Fault { from: at, to: run.end(), text: parts.join(", "), name: None });
         }
     }
     faults

@@ -116,3 +116,27 @@ impl FaultPeriods {
         })
     }
 }
+
+/// Periods of time, arranged to count those around a moment without visiting each.
+pub(crate) struct Overlaps {
+    starts: Vec<u64>,
+    ends: Vec<u64>,
+}
+
+impl Overlaps {
+    pub(crate) fn of<'a>(periods: impl Iterator<Item = &'a Range<u64>>) -> Self {
+        let (mut starts, mut ends): (Vec<_>, Vec<_>) =
+            periods.map(|period| (period.start, period.end)).unzip();
+        starts.sort_unstable();
+        ends.sort_unstable();
+        Self { starts, ends }
+    }
+
+    /// The number of those that begin before the end of `period`, and end after its start if they
+    /// are extended by `aftermath`.
+    pub(crate) fn count(&self, period: &Range<u64>, aftermath: u64) -> usize {
+        let begun = self.starts.partition_point(|start| *start < period.end);
+        let over = self.ends.partition_point(|end| end + aftermath <= period.start);
+        begun.saturating_sub(over)
+    }
+}

@@ -60,6 +60,8 @@ struct State {
     quiet_until: Option<Duration>,
     /// The nodes that are lost for good.
     lost: BTreeSet<u64>,
+    /// The indexes of the faults that have fired and ended.
+    healed: BTreeSet<usize>,
     /// First broken invariant of a client.
     violation: Option<String>,
 }
@@ -299,14 +301,8 @@ impl RunRecorder {
         }
 
         self.collect(); // Earlier events of the nodes come first.
-        self.state.lock().events.push(NodeEvent {
-            index,
-            time,
-            node,
-            incarnation: 0,
-            sequence: 0,
-            kind,
-        });
+        let event = NodeEvent { index, time, node, incarnation: 0, sequence: 0, kind };
+        self.state.lock().add(event);
     }
 
     /// Records no events of the nodes from now on.
@@ -328,7 +324,7 @@ impl RunRecorder {
             for watch in &mut state.watches {
                 watch.see(&event.kind);
             }
-            state.events.push(event);
+            state.add(event);
         }
     }
 
@@ -349,9 +345,7 @@ impl RunRecorder {
 
     /// Whether the scenario's fault of this index has fired and ended.
     pub(crate) fn has_healed(&self, index: usize) -> bool {
-        let state = self.state.lock();
-        let mut faults = state.events.iter().filter_map(FaultEvent::of);
-        faults.any(|fault| fault.index == index && fault.phase == Phase::End)
+        self.state.lock().healed.contains(&index)
     }
 
     /// The numbers of `ok` operations so far.
@@ -399,6 +393,14 @@ impl RunRecorder {
     pub fn align(&self, messages: Vec<Message>) -> Vec<Message> {
         let origin = nanoseconds(self.origin);
         messages.into_iter().filter_map(|message| message.since(origin)).collect()
+    }
+}
+
+impl State {
+    fn add(&mut self, event: NodeEvent) {
+        let ended = FaultEvent::of(&event).filter(|fault| fault.phase == Phase::End);
+        self.healed.extend(ended.map(|fault| fault.index));
+        self.events.push(event);
     }
 }
 

@@ -3,7 +3,7 @@
 //! Every scripted fault must fire, and a lasting one must meet an operation. A fault that a seed
 //! has drawn may be skipped, as long as one of them fires.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use checker::{Event, EventKind, NodeEvent};
@@ -92,6 +92,10 @@ pub(super) fn without_traffic(
         return Vec::new();
     }
 
+    let begins = times_of(events, Phase::Begin);
+    let ends = times_of(events, Phase::End);
+    let traffic = Traffic::of(history);
+
     let mut failures = Vec::new();
     for (index, scheduled) in scenario.faults.iter().enumerate() {
         // Drawn faults have `start_by`, too. A fault at a point has met what it was meant for.
@@ -105,10 +109,10 @@ pub(super) fn without_traffic(
         // However short it is, a power loss also hits what the earlier operations have written.
         let hits_earlier = scheduled.fault.kind() == FaultKind::PowerLoss;
 
-        if let Some(begin) = time_of(events, index, Phase::Begin)
-            && let Some(end) = time_of(events, index, Phase::End)
+        if let Some(&begin) = begins.get(&index)
+            && let Some(&end) = ends.get(&index)
             && workload.load.factor_before(Duration::from_nanos(end)) > 0.0
-            && !has_traffic(history, if hits_earlier { 0 } else { begin }, end)
+            && !traffic.is_between(if hits_earlier { 0 } else { begin }, end)
         {
             let why = format!(
                 "no operation was open from {:.3} s to {:.3} s; let it last longer, or raise \
@@ -123,19 +127,36 @@ pub(super) fn without_traffic(
     failures
 }
 
-/// The time at which the fault of this index has reached a phase.
-fn time_of(events: &[NodeEvent], index: usize, phase: Phase) -> Option<u64> {
-    events
-        .iter()
-        .filter_map(FaultEvent::of)
-        .find(|event| event.index == index && event.phase == phase)
-        .map(|event| event.time)
+/// The time at which each fault has first reached a phase, by its index.
+fn times_of(events: &[NodeEvent], phase: Phase) -> BTreeMap<usize, u64> {
+    let mut times = BTreeMap::new();
+    for event in events.iter().filter_map(FaultEvent::of).filter(|event| event.phase == phase) {
+        times.entry(event.index).or_insert(event.time);
+    }
+    times
 }
 
-/// Whether more operations were invoked until `end` than were complete before `begin`.
-fn has_traffic(history: &[Event], begin: u64, end: u64) -> bool {
-    let is_invocation = |event: &Event| event.kind == EventKind::Invoke;
-    let invoked = history.iter().filter(|event| is_invocation(event) && event.time <= end);
-    let complete = history.iter().filter(|event| !is_invocation(event) && event.time < begin);
-    invoked.count() > complete.count()
+/// The sorted times at which operations were invoked, and completed.
+struct Traffic {
+    invoked: Vec<u64>,
+    completed: Vec<u64>,
+}
+
+impl Traffic {
+    fn of(history: &[Event]) -> Self {
+        let times = |is_invocation| {
+            let events =
+                history.iter().filter(|event| (event.kind == EventKind::Invoke) == is_invocation);
+            let mut times = Vec::from_iter(events.map(|event| event.time));
+            times.sort_unstable();
+            times
+        };
+        Self { invoked: times(true), completed: times(false) }
+    }
+
+    /// Whether more operations were invoked until `end` than were complete before `begin`.
+    fn is_between(&self, begin: u64, end: u64) -> bool {
+        self.invoked.partition_point(|time| *time <= end)
+            > self.completed.partition_point(|time| *time < begin)
+    }
 }

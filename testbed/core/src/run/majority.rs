@@ -11,7 +11,7 @@ use checker::{History, NodeEvent, NodeEventKind, Operation, Verdict};
 
 use super::statistics::only_reads;
 use crate::cluster::Endpoint;
-use crate::fault_event::FaultPeriods;
+use crate::fault_event::{FaultPeriods, Overlaps};
 use crate::spec::scenario::{Fault, Scenario};
 use crate::units::{HumanDuration, nanoseconds};
 use crate::workload::check::end_of;
@@ -22,18 +22,16 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
     }));
     writes.sort_by_key(|write| end_of(write));
 
-    let FaultPeriods(faults) = FaultPeriods::of(events);
+    // Nothing says what an action does to its nodes.
+    let FaultPeriods(mut actions) = FaultPeriods::of(events);
+    actions.retain(|index, _| matches!(scenario.faults[*index].fault, Fault::Action(_)));
+    let actions = Overlaps::of(actions.values());
+
     let mut changes = events.iter().filter(|event| event.kind.has_name("links")).peekable();
     while let Some(change) = changes.next() {
         let period = change.time..changes.peek().map_or(u64::MAX, |next| next.time);
 
-        // Nothing says what an action does to its nodes.
-        let has_action = faults.iter().any(|(index, active)| {
-            matches!(scenario.faults[*index].fault, Fault::Action(_))
-                && active.start < period.end
-                && active.end > period.start
-        });
-        if !has_action
+        if actions.count(&period, 0) == 0
             && let Some(majority) = connected_majority(scenario, &change.kind)
             && let Some((since, last)) = outage(scenario, &writes, &majority, &period)
         {
@@ -52,7 +50,7 @@ pub(super) fn check(scenario: &Scenario, history: &History, events: &[NodeEvent]
 }
 
 /// Finds a time in which no write succeeds, and each of some nodes fails one after the timeout.
-/// Returns its start, and the last of those writes.
+/// Returns its start, and the last of those writes. `writes` are sorted by their ends.
 fn outage<'h>(
     scenario: &Scenario,
     writes: &[&'h Operation],
@@ -64,7 +62,8 @@ fn outage<'h>(
     // Followers may refuse writes, so it takes a failure at each node.
     let mut since = period.start;
     let mut failed_at = BTreeSet::new();
-    for write in writes.iter().filter(|write| period.contains(&end_of(write))) {
+    let first = writes.partition_point(|write| end_of(write) < period.start);
+    for write in writes[first..].iter().take_while(|write| end_of(write) < period.end) {
         if write.is_ok() || write.refusal().is_some() {
             since = end_of(write);
             failed_at.clear();

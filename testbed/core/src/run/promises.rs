@@ -12,7 +12,7 @@ use std::ops::Range;
 use checker::{Event, EventKind, Gap, Guarantee, NodeEvent};
 
 use crate::cluster::record::RunRecorder;
-use crate::fault_event::FaultPeriods;
+use crate::fault_event::{FaultPeriods, Overlaps};
 use crate::run::result::{Failure, Kind};
 use crate::spec::scenario::{Expectation, Fault, Scenario};
 use crate::units::nanoseconds;
@@ -37,10 +37,10 @@ pub(super) fn check(
     }
 
     let FaultPeriods(periods) = FaultPeriods::of(events);
+    let overlaps = Overlaps::of(periods.values());
     periods.iter().find_map(|(index, period)| {
-        let overlaps =
-            |other: &Range<u64>| other.start < period.end && other.end + RECOVERY_NS > period.start;
-        if periods.iter().any(|(other_index, other)| other_index != index && overlaps(other)) {
+        // A fault that lasts overlaps itself.
+        if period.is_empty() || overlaps.count(period, RECOVERY_NS) > 1 {
             return None;
         }
 

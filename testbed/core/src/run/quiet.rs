@@ -44,9 +44,11 @@ pub(super) async fn end_when_recovered(
         faults[index].is_finished() || (scenario.faults[index].is_loss() && has_begun())
     };
 
+    let mut unfinished = (0..faults.len()).peekable();
     let mut healed_at = None;
     while record.now() + POLL_INTERVAL * pace < scenario.workload.duration {
-        if healed_at.is_none() && (0..faults.len()).all(is_over) {
+        while unfinished.next_if(|index| is_over(*index)).is_some() {}
+        if healed_at.is_none() && unfinished.peek().is_none() {
             healed_at = Some(record.now());
         }
         if healed_at.is_some_and(|healed_at| has_recovered(scenario, record, healed_at)) {

@@ -173,6 +173,9 @@ pub(crate) struct RenamedKeys {
     pub(super) last_written: BTreeMap<Option<u64>, String>,
     /// The key that has taken the place of each retired one.
     pub(super) successors: BTreeMap<String, String>,
+    /// The last result of [`current`](Self::current) for each key. Each fault may add a successor,
+    /// so the next search begins there.
+    latest: BTreeMap<String, String>,
 }
 
 impl RenamedKeys {
@@ -185,11 +188,12 @@ impl RenamedKeys {
     }
 
     /// The key that is in use in the place of this one.
-    pub(super) fn current<'a>(&'a self, mut key: &'a str) -> String {
-        while let Some(next) = self.successors.get(key) {
-            key = next;
+    pub(super) fn current(&mut self, key: &str) -> String {
+        let latest = self.latest.entry(key.to_owned()).or_insert_with(|| key.to_owned());
+        while let Some(next) = self.successors.get(latest) {
+            latest.clone_from(next);
         }
-        key.to_owned()
+        latest.clone()
     }
 }
 

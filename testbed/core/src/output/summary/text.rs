@@ -13,6 +13,8 @@ const NAMED_MAX: usize = 12;
 const FAILED_SHOWN_MAX: usize = 3;
 /// Maximum number of excuses that are listed for a batch.
 const EXCUSED_SHOWN_MAX: usize = 5;
+/// Maximum number of reasons that are shown for one seed. Each of its faults may have one.
+const REASONS_SHOWN_MAX: usize = 20;
 /// Maximum number of lines of evidence for a guarantee.
 const EVIDENCE_MAX: usize = 8;
 
@@ -55,8 +57,11 @@ impl BatchSummary {
 
     fn add_failed(&self, lines: &mut Vec<String>) {
         for failed in self.failed.iter().take(FAILED_SHOWN_MAX) {
-            let why = failed.why.join("\n");
-            lines.push(format!("{}{why}", self.prefix(failed.seed)));
+            let (shown, others) = failed.why.split_at(failed.why.len().min(REASONS_SHOWN_MAX));
+            lines.push(format!("{}{}", self.prefix(failed.seed), shown.join("\n")));
+            if !others.is_empty() {
+                lines.push(format!("and {}", counted(others.len(), "more reason")));
+            }
         }
 
         if self.failed.len() > FAILED_SHOWN_MAX {

@@ -314,8 +314,13 @@ fn connected_watches<'h>(seen: &Observations<'h>, claims: &Claims) -> Vec<&'h Op
 
 /// The end of the last fault that may have ended a connection to a node silently, or else 0.
 fn last_cut(events: &[NodeEvent], claims: &Claims, node: Option<u64>) -> u64 {
+    let mut by_fault: BTreeMap<usize, Vec<FaultEvent<'_>>> = BTreeMap::new();
+    for step in events.iter().filter_map(FaultEvent::of) {
+        by_fault.entry(step.index).or_default().push(step);
+    }
+
     let ends = claims.silent_cuts.iter().filter_map(|&(index, cut)| {
-        let steps = || events.iter().filter_map(FaultEvent::of).filter(|step| step.index == index);
+        let steps = || by_fault.get(&index).into_iter().flatten().copied();
         let hit: Vec<u64> = steps().flat_map(FaultEvent::nodes).collect();
         let is_spared = cut == SilentCut::OfTargets
             && !hit.is_empty()
