@@ -114,7 +114,7 @@ pub(crate) struct Manifest {
 impl Manifest {
     /// Reads the file in the working directory.
     pub(crate) fn read(stage: &Stage) -> Result<Self, Error> {
-        let text = fs::read_to_string(MANIFEST).map_err(|error| {
+        let text = user_files::read_text(MANIFEST).map_err(|error| {
             Error::Usage(format!(
                 "cannot read {MANIFEST}: {error}; run this in the directory of your project, or \
                  create one with `splitbrain project start`"

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::name::Name;
 use crate::problem::{Problem, listed};
 use crate::spec::scenario::{FaultKind, ScenarioError};
+use crate::spec::script::WindowsScript;
 use crate::spec::system::SystemError;
 use crate::units::ByteSize;
 use crate::workload::Check;
@@ -20,6 +21,9 @@ pub enum Error {
     /// A system is unknown or invalid.
     #[error(transparent)]
     System(#[from] SystemError),
+    /// A script cannot run.
+    #[error(transparent)]
+    Script(#[from] WindowsScript),
     /// The arguments are wrong, and the text says what to write. Only the command line creates
     /// this error.
     #[error("{0}")]

@@ -1,6 +1,8 @@
 //! Whether a backend can run a scenario as it is written. What it cannot obey is refused before the
 //! run.
 
+mod scripts;
+
 use std::time::Duration;
 
 use testbed::error::Error;
@@ -40,6 +42,7 @@ pub fn check(backend: &dyn Backend, file: &ScenarioFile, limit: ByteSize) -> Res
         return Err(refused_cluster(backend, scenario, reason));
     }
     check_client(scenario)?;
+    scripts::check(scenario)?;
     check_actions(file)?;
     check_faults(backend, file)?;
     check_targets(backend, file)?;

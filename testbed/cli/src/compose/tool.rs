@@ -28,7 +28,7 @@ pub(super) struct Compose<'a> {
 
 impl<'a> Compose<'a> {
     pub(super) fn find(file: &'a Path) -> Result<Self, ComposeError> {
-        let text = std::fs::read_to_string(file).map_err(ComposeError::Unreadable)?;
+        let text = user_files::read_text(file).map_err(ComposeError::Unreadable)?;
 
         // A plain `docker compose up` would read it.
         let overrides = ["override.yaml", "override.yml"].map(|end| file.with_extension(end));

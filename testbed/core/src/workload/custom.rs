@@ -112,7 +112,7 @@ enum Base {
 /// Reads a workload file.
 pub(super) fn load(path: &Path) -> Result<WorkloadFile, WorkloadError> {
     let unreadable = |source| WorkloadError::Unreadable { path: path.to_owned(), source };
-    let text = std::fs::read_to_string(path).map_err(unreadable)?;
+    let text = user_files::read_text(path).map_err(unreadable)?;
     let absolute = path.canonicalize().map_err(unreadable)?;
 
     let file = parse(&absolute, &text)

@@ -34,7 +34,7 @@ struct NodeFile {
 
 impl NodeFile {
     fn read() -> Result<Self, Error> {
-        let text = fs::read_to_string(NODE_FILE).map_err(invalid)?;
+        let text = user_files::read_text(NODE_FILE).map_err(invalid)?;
         let file: Self = toml::from_str(&text).map_err(invalid)?;
 
         if file.run.is_empty() {

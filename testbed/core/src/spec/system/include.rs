@@ -32,7 +32,7 @@ impl System {
 
         let path = Path::new(name_or_file);
         let unreadable = |source| SystemError::Unreadable { path: path.to_owned(), source };
-        let text = std::fs::read_to_string(path).map_err(unreadable)?;
+        let text = user_files::read_text(path).map_err(unreadable)?;
         let dir = std::path::absolute(path).map_err(unreadable)?.parent().map(Path::to_owned);
 
         let name = path.file_stem().unwrap_or_default().to_string_lossy();

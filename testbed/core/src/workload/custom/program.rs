@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::interrupt;
 use crate::problem::listed;
+use crate::spec::script::check_command;
 use crate::units::HumanDuration;
 use crate::workload::Breakdown;
 
@@ -73,6 +74,8 @@ pub(super) struct ScriptProcess {
 
 impl Script {
     pub(super) fn start(&self) -> Result<ScriptProcess, Breakdown> {
+        check_command(&self.command, &self.dir)
+            .map_err(|error| self.breakdown(&format!("cannot be started: {error}")))?;
         self.spawn().map_err(|error| self.breakdown(&format!("cannot be started: {error}")))
     }
 

@@ -119,7 +119,7 @@ impl Prober<'_> {
         let failed = |field, how| Error::Init { field, service: service.name.to_string(), how };
 
         if let Some(path) = service.schema() {
-            let statements = std::fs::read_to_string(&path).map_err(unusable(&path))?;
+            let statements = user_files::read_text(&path).map_err(unusable(&path))?;
             let reply = ask_once(self.hosts, first, &sql(&statements), self.start_timeout()).await;
             reply.map_err(|error| failed("schema", error.reason()))?;
         }

@@ -68,7 +68,7 @@ impl JepsenFlags {
         }
 
         let listed = match &self.nodes_file {
-            Some(path) => std::fs::read_to_string(path).map_err(|error| {
+            Some(path) => user_files::read_text(path).map_err(|error| {
                 Error::Usage(format!("cannot read --nodes-file {}: {error}", path.display()))
             })?,
             None => String::new(),
