@@ -12,6 +12,7 @@
 //! directory, so a finding may move within a project, or to another checkout. The checksums reveal
 //! damage, but no forgery: what a finding may run is up to `trust.rs`.
 
+mod file_checksum;
 mod flags;
 mod read;
 mod trust;

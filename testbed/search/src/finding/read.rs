@@ -9,11 +9,11 @@ use serde_json::Value;
 use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::PAGE;
 use testbed::run::redaction::placeholder;
-use testbed::run::repeat::hash;
 use testbed::run::subject::Subject;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
+use super::file_checksum;
 use super::flags::value_of;
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
@@ -89,7 +89,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 
 /// Whether a file is a saved failure on its own, which its owner takes for a test.
 fn is_seeded_scenario(path: &Path) -> bool {
-    let table = || fs::read_to_string(path).ok()?.parse::<toml::Table>().ok();
+    let table = || user_files::read_text(path).ok()?.parse::<toml::Table>().ok();
     path.extension().is_some_and(|end| end == "toml")
         && table().is_some_and(|table| table.contains_key("seed"))
 }
@@ -118,7 +118,7 @@ impl SavedFinding {
             let bytes = read_file(dir, name).map_err(|problem| problem.of(dir))?;
             let mut events = serde_json::Deserializer::from_slice(&bytes).into_iter::<IgnoredAny>();
             let is_invalid = name == "history.jsonl" && events.any(|event| event.is_err());
-            if hash(&bytes) != *expected || is_invalid {
+            if !file_checksum::matches(&bytes, expected) || is_invalid {
                 return Err(damaged(name, CHANGED).of(dir));
             }
         }
@@ -153,7 +153,8 @@ impl SavedFinding {
 
         // The file of its workload may be in the home directory. No other variable is read.
         let home = value_of("HOME").unwrap_or_default();
-        let text = String::from_utf8_lossy(&bytes).replace(&placeholder("HOME"), &home);
+        let text = user_files::decode(&bytes).map_err(|_| damaged(file, CHANGED).of(&self.dir))?;
+        let text = text.replace(&placeholder("HOME"), &home);
         let source = self.dir.join(file).display().to_string();
         let ScenarioFile { scenario, draws: Draws::Nothing } = sut.parse("", &source, &text)?
         else {

@@ -8,6 +8,7 @@ use checker::text::quoted;
 use serde_json::{Value, json};
 use testbed::cluster::TestStatus;
 
+use super::file_checksum;
 use super::flags::{self, Portable};
 use super::{
     FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, SavedFinding, Test, Versions,
@@ -22,7 +23,6 @@ use testbed::problem::listed;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
 use testbed::run::redaction::Redaction;
-use testbed::run::repeat::hash;
 use testbed::run::result::{RunResult, SeedReport};
 use testbed::run::stacks;
 use testbed::spec::scenario::Scenario;
@@ -205,7 +205,7 @@ impl Draft<'_> {
     fn seal(&self, dir: &Path, redaction: &Redaction) -> io::Result<()> {
         let mut files = BTreeMap::new();
         for name in files_in(dir)? {
-            files.insert(name.display().to_string(), hash(fs::read(dir.join(name))?));
+            files.insert(name.display().to_string(), file_checksum::of(&fs::read(dir.join(name))?));
         }
 
         let mut finding = self.finding.clone();

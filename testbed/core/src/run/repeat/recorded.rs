@@ -144,7 +144,7 @@ fn changed_inputs(
     redaction: &Redaction,
 ) -> Vec<String> {
     let table = |text: String| redaction.text(&text).parse::<toml::Table>().ok();
-    let saved = |path: &Path| fs::read_to_string(path).ok().and_then(table);
+    let saved = |path: &Path| user_files::read_text(path).ok().and_then(table);
 
     // It has no effect on the run, and the files of version 0.4 lack it.
     let without_origin = |mut fields: toml::Table| {
