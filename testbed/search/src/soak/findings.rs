@@ -203,7 +203,6 @@ impl Triage<'_> {
         if begun.is_none() {
             let what = redaction.text(&symptom.name());
             let why = redaction.text(&finding.why);
-            let lines = vec![why, format!("in {}", dir.display())];
             tally.distinct.push(FailureGroup {
                 what,
                 failed_checks,
@@ -211,7 +210,7 @@ impl Triage<'_> {
                 dir: name,
                 needs: None,
                 count: 1,
-                lines,
+                lines: vec![why],
             });
         }
         drop(tally); // The other workers go on meanwhile.
@@ -227,6 +226,8 @@ impl Triage<'_> {
         };
         draft.write_quickly(&dir)?;
         let why = redaction.text(&draft.finding.why);
+        self.tally.lock().distinct[index].lines =
+            vec![why.clone(), format!("in {}", dir.display())];
         self.control.found(&Finding { why, ..draft.finding.clone() }, &dir.join(run_dir::PAGE));
 
         let Diagnosis { needs, lines } = if self.backend.is_real_time() {

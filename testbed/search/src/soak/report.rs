@@ -12,6 +12,7 @@ use testbed::problem::listed;
 use super::dir;
 use super::merge::{Kind, stricter_failures};
 use super::tally::{FailureGroup, Inconclusive, StricterFailure, Tally};
+use crate::finding::MANIFEST;
 
 /// The labels of those lines about a finding that have its path.
 pub(super) const PAGE_LABEL: &str = "report: ";
@@ -23,8 +24,18 @@ pub(super) const TEST_LABEL: &str = "test a fix: ";
 #[must_use]
 pub fn report(tally: &Tally, out: &Path) -> Report {
     let mut report = Results::of(tally, out).report(tally.counts().judge());
-    if tally.found > 0 {
-        report.notes.push(format!("the findings are kept in {}", dir::found(out).display()));
+
+    // On a full disk, a failure is known although its finding is missing.
+    let found = dir::found(out);
+    let is_kept = |failure: &&FailureGroup| found.join(&failure.dir).join(MANIFEST).exists();
+    let kept = tally.distinct.iter().filter(is_kept).count();
+    let missing = tally.distinct.len() - kept;
+    if missing > 0 {
+        report.notes.push(format!("no finding is kept for {}", counted(missing, "failure")));
+    }
+    if kept > 0 {
+        let which = if missing > 0 { "other findings" } else { "findings" };
+        report.notes.push(format!("the {which} are kept in {}", found.display()));
     }
     report
 }
