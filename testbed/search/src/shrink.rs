@@ -48,7 +48,7 @@ use testbed::workload::Check;
 use testbed::workload::settings::Setting;
 
 pub use self::ddmin::minimise;
-pub use self::shrunk::{Lasting, ShrinkResult, Size};
+pub use self::shrunk::{Lasting, ShrinkResult, Size, is_shrunk};
 pub use self::symptom::main_symptom;
 use crate::rate::Rate;
 use crate::second_run;

@@ -3,7 +3,6 @@
 #[cfg(not(madsim))]
 pub(super) mod programs;
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -37,11 +36,11 @@ pub(super) struct Inspection {
 }
 
 impl Inspection {
-    /// Creates the files that the flags name.
+    /// Checks the files that the flags name. Earlier ones stay until the run begins.
     ///
     /// # Errors
     /// If one cannot be written, or exists and is not the output of an earlier replay.
-    pub(super) fn create_files(&self) -> Result<(), Error> {
+    pub(super) fn check_files(&self) -> Result<(), Error> {
         if let Some(path) = &self.pcap {
             check_replaceable(path, "--pcap", "a capture", is_capture)?;
         }
@@ -50,7 +49,7 @@ impl Inspection {
         }
 
         for path in self.pcap.iter().chain(&self.calls) {
-            File::create(path).map_err(|error| {
+            user_files::check_writable(path).map_err(|error| {
                 Error::Usage(format!("cannot write {}: {error}; name another file", path.display()))
             })?;
         }

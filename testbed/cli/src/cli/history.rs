@@ -293,15 +293,14 @@ fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()>
     let is_same = identity(path).is_some() && identity(path) == identity(history);
     anyhow::ensure!(!is_same, "{} is the history itself; name another file", path.display());
 
-    // A pipe or a device, such as `/dev/stdout`, has nothing to lose.
-    let old = if path.is_file() { fs::read(path).unwrap_or_default() } else { Vec::new() };
-    anyhow::ensure!(
-        old.is_empty() || old == content || report::is_output(&String::from_utf8_lossy(&old)),
-        "{} exists and is not a report of this program; remove it, or name another file",
-        path.display()
-    );
+    let is_own = |start: &[u8]| {
+        report::is_output(&String::from_utf8_lossy(start))
+            || fs::read(path).is_ok_and(|old| old == content)
+    };
+    user_files::check_replaceable(path, "a report of this program", is_own)
+        .map_err(|error| anyhow::anyhow!("{error}; remove it, or name another file"))?;
 
-    fs::write(path, content)
+    user_files::replace(path, content)
         .with_context(|| format!("cannot write {}; name another file", path.display()))
 }
 

@@ -129,7 +129,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         fs::create_dir_all(&out)
             .map_err(|source| Error::Unwritable { path: out.clone(), source })?;
     }
-    inspection.create_files()?;
+    inspection.check_files()?;
 
     if flags.bisection.bisect && !backend.capabilities().contains(&Capability::SystemCalls) {
         return Err(Error::Usage(format!(

@@ -1,7 +1,6 @@
 //! Where the report of a command goes: to stdout, to `report.json` and to the file of `--junit`.
 
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
@@ -95,28 +94,15 @@ pub(super) fn unless_failed<T: Default>(
     }
 }
 
-/// Checks that the output of a flag may replace the file at `path`, if there is one. `is_output`
-/// recognizes an earlier output by its first 128 bytes, and `what` names it with its article.
-///
-/// # Errors
-/// If the file has other content.
+/// [`user_files::check_replaceable`] for the file of a flag.
 pub(super) fn check_replaceable(
     path: &Path,
     flag: &str,
     what: &str,
     is_output: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Error> {
-    // A pipe or a device has nothing to lose.
-    let mut start = Vec::new();
-    if path.is_file() {
-        let _ = File::open(path).and_then(|file| file.take(128).read_to_end(&mut start));
-    }
-
-    if start.is_empty() || is_output(&start) {
-        return Ok(());
-    }
-    let path = path.display();
-    Err(Error::Usage(format!("{path} exists and is not {what}; give {flag} another file")))
+    user_files::check_replaceable(path, what, is_output)
+        .map_err(|error| Error::Usage(format!("{error}; give {flag} another file")))
 }
 
 /// Writes `report.json`. With `--out .`, a file of that name may be the user's own, and stays.
@@ -155,12 +141,17 @@ impl Junit {
     /// If the file cannot be written, or exists and is not a JUnit report.
     pub(super) fn begin(&self) -> Result<(), Error> {
         let Some(path) = &self.junit else { return Ok(()) };
-        if path.exists() && !path.is_file() && !path.is_dir() {
+        if user_files::is_stream(path) {
             return Ok(()); // A pipe must get only one report.
         }
 
         // With `--junit *.edn`, a history takes the place of the report. It must not be replaced.
-        let is_junit = |start: &[u8]| String::from_utf8_lossy(start).contains("<testsuite");
+        let is_junit = |start: &[u8]| {
+            let start = String::from_utf8_lossy(start);
+            let mut tags = start.split_inclusive('>').map(str::trim_start);
+            tags.find(|tag| !tag.starts_with("<?xml"))
+                .is_some_and(|tag| tag.starts_with("<testsuite"))
+        };
         check_replaceable(path, "--junit", "a JUnit report", is_junit)?;
 
         self.write(&Report::new(Outcome::Error, "The command did not finish; see its output"))
@@ -177,7 +168,7 @@ impl Junit {
         }
 
         let written = fs::create_dir_all(path.parent().unwrap_or(Path::new("")))
-            .and_then(|()| fs::write(path, masked(&report.junit())))
+            .and_then(|()| user_files::replace(path, masked(&report.junit())))
             .map_err(|error| {
                 let path = path.display();
                 Error::Usage(format!("cannot write {path}: {error}; give --junit another file"))

@@ -10,7 +10,7 @@ use clap::Args;
 use search::finding::{self, Draft, Evidence, Finding, LASTING, ORIGINAL, SHRUNK};
 use search::fit;
 use search::planner::Planner;
-use search::shrink::{Lasting, Options, ShrinkResult, main_symptom, shrink};
+use search::shrink::{Lasting, Options, ShrinkResult, is_shrunk, main_symptom, shrink};
 use testbed::error::Error;
 use testbed::interrupt;
 use testbed::output::run_dir::write_file;
@@ -86,7 +86,6 @@ pub(super) fn run(host: Host, flags: &ShrinkFlags) -> Result<ExitCode, Error> {
     };
     match &flags.out {
         Some(file) if is_scenario_file(file) => {
-            let is_shrunk = |start: &[u8]| start.starts_with(b"# Shrunk from ");
             check_replaceable(file, "--out", "a shrunk scenario", is_shrunk)?;
         }
         Some(dir) => finding::check_replaceable(dir)?,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hosts::stdio::Stdio;
 use search::batch::{RunnerConfig, run_all};
 use search::planner::Planner;
-use search::shrink::{Options, main_symptom, shrink};
+use search::shrink::{Options, is_shrunk, main_symptom, shrink};
 use testbed::error::Error;
 use testbed::judge::Judge;
 use testbed::output::report::Report;
@@ -152,6 +152,7 @@ impl Reporter<'_> {
         };
 
         let path = self.out.join(format!("{}-smallest.toml", file.scenario.id));
+        run_dir::check_replaceable(&path, "a shrunk scenario", is_shrunk)?;
         run_dir::write_file(&path, &shrunk.file(&path.display().to_string()))?;
         let line =
             format!("Reduced from {} to {}: {}\n", shrunk.before, shrunk.after, path.display());

@@ -184,6 +184,7 @@ impl Scorer<'_> {
     /// Writes the scenario that a search has drawn, so that `replay` can repeat its run.
     fn with_own_file(&self, run: Run) -> Result<Run, Error> {
         let path = self.out.join(format!("{}-failed.toml", run.file.scenario.id));
+        run_dir::check_replaceable(&path, "a scenario", |start| start.starts_with(b"name = "))?;
         run_dir::write_file(&path, &run.file.to_toml())?;
 
         let mut file = self.sut.load(&path)?;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::judge::Outcome;
 use crate::output::report::{Case, Report};
-use crate::output::run_dir::write_file;
+use crate::output::run_dir::{check_replaceable, write_file};
 use crate::output::summary::{BatchSummary, Tally};
 use crate::run::runner::Batch;
 use crate::spec::scenario::Expectation;
@@ -184,13 +184,7 @@ impl Matrix {
         let has_own_index = fs::read_to_string(&index).is_ok_and(|page| report::is_document(&page));
         let older = serde_json::from_slice::<Self>(&fs::read(&data).unwrap_or_default()).ok();
         for (path, is_own) in [(&index, has_own_index), (&data, has_own_index || older.is_some())] {
-            if !is_own && path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0) {
-                return Err(Error::Usage(format!(
-                    "{} exists and is not a file of this program; move it, or give --out another \
-                     directory",
-                    path.display()
-                )));
-            }
+            check_replaceable(path, "a file of this program", |_| is_own)?;
         }
         let mut all = older.unwrap_or_default();
 

@@ -96,8 +96,9 @@ fn checker_flags(scenario: &Scenario) -> Vec<String> {
     flags.into_iter().flatten().collect()
 }
 
-/// Writes the directory of a run. An older one is replaced, or renamed to `SEED.N` if its run
-/// cannot be repeated. `judgement` is that of the command on this run. Returns the path.
+/// Writes the directory of a run. An older one is replaced if it has a run that can be repeated,
+/// and otherwise renamed to `SEED.N`. `judgement` is that of the command on this run. Returns the
+/// path.
 ///
 /// # Errors
 /// If a file cannot be written.
@@ -169,6 +170,17 @@ pub fn write_page_in(dir: &Path, shown: &Path, scenario: &Scenario) -> Result<Pa
     Ok(page)
 }
 
+/// [`user_files::check_replaceable`] for a file in the directory of `--out`. With `--out .`, a file
+/// of that name may be the user's own.
+pub fn check_replaceable(
+    path: &Path,
+    what: &str,
+    is_own: impl FnOnce(&[u8]) -> bool,
+) -> Result<(), Error> {
+    user_files::check_replaceable(path, what, is_own)
+        .map_err(|error| Error::Usage(format!("{error}; move it, or give --out another directory")))
+}
+
 /// Writes a file without secrets, and creates its directory. Readers never see a partial file.
 ///
 /// # Errors
@@ -196,6 +208,10 @@ pub fn write_file(path: &Path, text: &str) -> Result<(), Error> {
 /// If the directory exists and cannot be removed.
 pub fn remove(out: &Path, scenario: &Scenario, seed: u64) -> Result<(), Error> {
     let dir = path(out, scenario, seed);
+    if !is_of_run(&dir) {
+        return Ok(());
+    }
+
     match fs::remove_dir_all(&dir) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(Error::Unwritable { path: dir, source })
@@ -204,12 +220,17 @@ pub fn remove(out: &Path, scenario: &Scenario, seed: u64) -> Result<(), Error> {
     }
 }
 
+/// Whether a directory has the files of a run. Any other one may be the user's own.
+fn is_of_run(dir: &Path) -> bool {
+    ["verdict.json", "events.jsonl"].iter().any(|name| dir.join(name).is_file())
+}
+
 /// Gives a complete directory its final name.
 fn replace(unfinished: &Path, dir: &Path, again: &Reproduction) -> io::Result<()> {
-    if dir.exists() && *again == Reproduction::Replayed {
+    if is_of_run(dir) && *again == Reproduction::Replayed {
         fs::remove_dir_all(dir)?;
     } else if dir.exists() {
-        // The earlier run cannot be repeated, so its files are all that is left of it.
+        // These files cannot be made again.
         let mut names = (1..u32::MAX).map(|number| dir.with_extension(number.to_string()));
         fs::rename(dir, names.find(|name| !name.exists()).expect("a number is free"))?;
     }

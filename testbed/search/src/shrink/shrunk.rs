@@ -132,3 +132,9 @@ impl std::fmt::Display for Size {
         f.write_str(&Vec::from_iter(counts.into_iter().flatten()).join(", "))
     }
 }
+
+/// Whether a file begins as that of a [`ShrinkResult`] does.
+#[must_use]
+pub fn is_shrunk(start: &[u8]) -> bool {
+    start.starts_with(b"# Shrunk from ")
+}

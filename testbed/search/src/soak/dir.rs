@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use testbed::error::{Error, SoakDirError};
-use testbed::output::run_dir::write_file;
+use testbed::output::run_dir::{check_replaceable, write_file};
 use testbed::run::repeat::hash;
 use testbed::spec::scenario::ScenarioFile;
 
@@ -67,6 +67,9 @@ pub fn open(dir: &Path) -> Result<(), Error> {
         return Ok(check_version(dir)?);
     }
 
+    check_replaceable(&dir.join(REPEATS), "a file of this program", |start| {
+        start.starts_with(br#"{"run":"#)
+    })?;
     let text = format!("{:#}\n", serde_json::json!(Version::current()));
     write_file(&file, &text)
 }

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use checker::text::printable;
 use maud::{Html, html};
-use report::document;
+use report::{document, is_document};
 use testbed::error::Error;
 use testbed::judge::Outcome;
 use testbed::output::link::{address, way};
 use testbed::output::matrix::{Matrix, SoakRow};
 use testbed::output::report::{Case, Report, Table};
-use testbed::output::run_dir::{PAGE, write_file};
+use testbed::output::run_dir::{PAGE, check_replaceable, write_file};
 
 use super::dir;
 use super::report::{PAGE_LABEL, REPLAY_LABEL, TEST_LABEL};
@@ -42,6 +42,8 @@ pub fn write_page(
     let path = out.join(format!("soak-{stem:.NAME_MAX$}.html"));
 
     create(out)?;
+    let is_page = |start: &[u8]| is_document(&String::from_utf8_lossy(start));
+    check_replaceable(&path, "the page of a soak", is_page)?;
     write_file(&path, &page(name, report, out))?;
 
     let add_to_index = |dir: &Path| {

@@ -9,7 +9,7 @@ use hosts::stdio::Stdio;
 use serde_json::json;
 use testbed::error::Error;
 use testbed::judge::Outcome;
-use testbed::output::run_dir::write_file;
+use testbed::output::run_dir::{self, write_file};
 use testbed::problem::listed;
 use testbed::spec::scenario::SystemUnderTest;
 
@@ -112,6 +112,8 @@ fn score(flags: &ScoreFlags) -> Result<ExitCode, Error> {
     let out =
         flags.out.clone().unwrap_or_else(|| runs_dir().join(format!("stage-{}", stage.number)));
     let result = out.join("score.json");
+    let is_score = |start: &[u8]| start.starts_with(b"{\n  \"points\": ");
+    run_dir::check_replaceable(&result, "a score", is_score)?;
     let _ = std::fs::remove_file(&result); // An older score must not outlast an error.
 
     let manifest = Manifest::read(&stage)?;
