@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::admission::Limits;
 use crate::security::{AuthFiles, TlsFiles};
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
 mod check;
@@ -41,24 +41,31 @@ pub(super) struct ConfigFile {
 impl ConfigFile {
     /// Reads a file. Paths in it are relative to its directory.
     pub(super) fn load(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(path).context("cannot read the config")?;
+        let text = user_files::read_text(path).context("cannot read the config")?;
         let mut config: Self = toml::from_str(&text).map_err(|error| in_one_line(&text, &error))?;
 
         let dir = path.parent().unwrap_or(Path::new(""));
         let paths = [
-            &mut config.node.data,
-            &mut config.coordination.auth_file,
-            &mut config.tls.cert,
-            &mut config.tls.key,
-            &mut config.tls.client_ca,
-            &mut config.tls.peer_ca,
-            &mut config.auth.client_tokens_file,
-            &mut config.auth.operator_tokens_file,
-            &mut config.auth.peer_token_file,
-            &mut config.log.events,
-            &mut config.log.messages,
+            ("node.data", &mut config.node.data),
+            ("coordination.auth_file", &mut config.coordination.auth_file),
+            ("tls.cert", &mut config.tls.cert),
+            ("tls.key", &mut config.tls.key),
+            ("tls.client_ca", &mut config.tls.client_ca),
+            ("tls.peer_ca", &mut config.tls.peer_ca),
+            ("auth.client_tokens_file", &mut config.auth.client_tokens_file),
+            ("auth.operator_tokens_file", &mut config.auth.operator_tokens_file),
+            ("auth.peer_token_file", &mut config.auth.peer_token_file),
+            ("log.events", &mut config.log.events),
+            ("log.messages", &mut config.log.messages),
         ];
-        for path in paths.into_iter().flatten() {
+        for (key, path) in paths {
+            let Some(path) = path else { continue };
+
+            // A variable that was not set in a template must not select the file's own directory.
+            ensure!(
+                !path.as_os_str().as_encoded_bytes().trim_ascii().is_empty(),
+                "{key} is empty; set it to a path, or remove it"
+            );
             *path = dir.join(&*path);
         }
         Ok(config)

@@ -36,14 +36,18 @@ struct JsonLines {
 }
 
 impl JsonLines {
-    /// Opens or creates a file. Returns its last lines, too.
-    fn open(path: &Path) -> io::Result<(Self, Vec<u8>)> {
+    /// Opens or creates a file. Returns its last lines, too. An existing one must be `what`, so its
+    /// first line must have `field`.
+    fn open(path: &Path, what: &str, field: &str) -> io::Result<(Self, Vec<u8>)> {
+        user_files::check_replaceable(path, what, |start| has_field(start, field))?;
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let length = file.metadata()?.len();
 
-        file.seek(SeekFrom::Start(length.saturating_sub(LINE_BYTES_MAX)))?;
         let mut tail = Vec::new();
-        file.read_to_end(&mut tail)?;
+        if !user_files::is_stream(path) {
+            file.seek(SeekFrom::Start(length.saturating_sub(LINE_BYTES_MAX)))?;
+            file.read_to_end(&mut tail)?;
+        }
         if tail.last().is_some_and(|last| *last != b'\n') {
             file.write_all(b"\n")?; // The machine stopped in the middle of a line.
         }
@@ -63,6 +67,16 @@ impl JsonLines {
             error!(%path, %why, "cannot write to this file; recording to it has stopped");
             self.file = None;
         }
+    }
+}
+
+/// Whether the first line of a file is a JSON object with a field. A power loss may have left only
+/// the start of that line, or zeros.
+fn has_field(start: &[u8], field: &str) -> bool {
+    let line = start.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    match serde_json::from_slice::<Value>(line) {
+        Ok(object) => object.get(field).is_some(),
+        Err(_) => line.starts_with(b"{\"") || start.iter().take(16).all(|byte| *byte == 0),
     }
 }
 
@@ -89,7 +103,7 @@ impl EventFile {
     /// # Errors
     /// If the file cannot be read or written.
     pub(super) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
-        let (lines, tail) = JsonLines::open(path)?;
+        let (lines, tail) = JsonLines::open(path, "a file of events", "incarnation")?;
         let last_incarnation = tail.rsplit(|byte| *byte == b'\n').find_map(|line| {
             let event: Value = serde_json::from_slice(line).ok()?;
             event.get("incarnation")?.as_u64()
@@ -136,7 +150,7 @@ impl MessageFile {
     /// # Errors
     /// If the file cannot be read or written.
     pub(super) fn open(path: &Path, node: NodeId) -> io::Result<Self> {
-        let (lines, _) = JsonLines::open(path)?;
+        let (lines, _) = JsonLines::open(path, "a file of messages", "epoch")?;
         Ok(Self { node, lines: Mutex::new(lines) })
     }
 
@@ -249,5 +263,16 @@ mod tests {
         let lines = written(&path);
         assert_eq!(lines.len(), 3, "{lines:?}");
         assert_eq!(lines[2]["incarnation"], 2);
+    }
+
+    #[test]
+    fn events_are_not_appended_to_another_kind_of_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for content in ["mine", "{\"name\":\"mine\"}\n", "{\n  \"name\": \"mine\"\n}"] {
+            std::fs::write(&file, content).unwrap();
+            assert!(EventFile::open(file.path(), NodeId(1)).is_err());
+            assert!(MessageFile::open(file.path(), NodeId(1)).is_err());
+            assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
+        }
     }
 }

@@ -115,16 +115,15 @@ impl Load {
         }
 
         // A file that cannot be written must fail the command before the first request.
+        self.check_files()?;
         let begin = |path| HistoryWriter::begin(path).with_context(|| cannot_write(path));
         let record = self.history.as_deref().map(begin).transpose()?.map(Arc::new);
-        if let Some(path) = &self.histogram {
-            std::fs::File::create(path).with_context(|| cannot_write(path))?;
-        }
 
         let progress = Arc::new(Progress::default());
         let mut sessions = self.sessions(seed, record.as_ref(), &progress).await?;
-        if record.is_some() {
+        if let (Some(record), Some(path)) = (&record, &self.history) {
             sessions = self.visit_all(sessions, Kind::Delete).await?;
+            record.publish().with_context(|| cannot_write(path))?;
         }
 
         let schedule = Schedule::begin(self.warm_up + self.duration, self.rate);
@@ -159,6 +158,26 @@ impl Load {
             seed,
         };
         self.print_report(&report)
+    }
+
+    /// Checks that the results can be written, and would replace only those of an earlier load.
+    fn check_files(&self) -> anyhow::Result<()> {
+        let check = |path: &Path, flag, what, is_own: fn(&[u8]) -> bool| {
+            user_files::check_replaceable(path, what, is_own)
+                .map_err(|error| usage(format!("{error}; give {flag} another file")))?;
+            user_files::check_writable(path).with_context(|| cannot_write(path))
+        };
+
+        if let Some(path) = &self.history {
+            check(path, "--history", "a history of `kv load`", record::is_history)?;
+        }
+        if let Some(path) = &self.histogram {
+            if self.history == self.histogram && !user_files::is_stream(path) {
+                return Err(usage("--history and --histogram name the same file; name two"));
+            }
+            check(path, "--histogram", "a log of latencies", report::is_histogram_log)?;
+        }
+        Ok(())
     }
 
     /// Creates the clients and their connections.
@@ -241,7 +260,8 @@ impl Load {
 
     /// Prints the results, and writes the histograms if they are requested.
     fn print_report(&self, report: &Report) -> anyhow::Result<Exit> {
-        if let Some(path) = &self.histogram {
+        // Without any latency, those of an earlier load stay.
+        if let Some(path) = self.histogram.as_ref().filter(|_| report.stats.total().ok > 0) {
             report.write_histograms(path).with_context(|| cannot_write(path))?;
         }
 

@@ -8,7 +8,7 @@ use kv::request::Reply;
 use kv_core::{Refusal, Version};
 use serde_json::{Value, json};
 
-use super::{Exit, print, print_error, write_stdout};
+use super::{Exit, print, print_error, usage, write_stdout};
 
 /// Form in which a value is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,12 @@ pub(super) fn read(
     } else if let Some(value) = &read.value {
         match form {
             ValueForm::File(path) => {
-                std::fs::write(path, value)
+                // A value can be anything, so no other file is known to be an earlier one.
+                let is_same = |_: &[u8]| std::fs::read(path).is_ok_and(|old| old == *value);
+                user_files::check_replaceable(path, "this value", is_same).map_err(|error| {
+                    usage(format!("{error}; name another file, or redirect stdout to replace it"))
+                })?;
+                user_files::replace(path, value)
                     .with_context(|| format!("cannot write {}", path.display()))?;
             }
             ValueForm::Raw => {

@@ -38,7 +38,7 @@ pub(super) struct Get {
     /// Read from this node, at level `replica`.
     #[arg(long, value_name = "NODE", value_parser = arguments::node_id)]
     replica: Option<NodeId>,
-    /// Write the value to this file.
+    /// Write the value to this new file.
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
     /// Print the serving node and the value's version to stderr.

@@ -32,15 +32,15 @@ pub fn node_uri(node: NodeId) -> String {
 }
 
 /// Reads a file with certificates, keys or tokens.
-pub(crate) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = || {
+pub(crate) fn read_file(path: &Path) -> anyhow::Result<String> {
+    let text = || {
         if std::fs::metadata(path)?.len() > FILE_BYTES_MAX {
             Err(io::ErrorKind::FileTooLarge.into())
         } else {
-            std::fs::read(path)
+            user_files::read_text(path)
         }
     };
-    bytes().with_context(|| format!("cannot read {}", path.display()))
+    text().with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Warns if other users than the owner can read or write a file with secrets.
@@ -64,7 +64,7 @@ pub(super) struct Certificates {
 
 impl Certificates {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let pem = read_file(path)?;
+        let pem = read_file(path)?.into_bytes();
         let list: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
 
         // The parser's error may quote the file.
@@ -89,7 +89,8 @@ impl Identity {
         key: &Path,
         warnings: &mut Vec<String>,
     ) -> anyhow::Result<Self> {
-        let identity = Self { certificates: Certificates::read(cert)?, key_pem: read_file(key)? };
+        let identity =
+            Self { certificates: Certificates::read(cert)?, key_pem: read_file(key)?.into_bytes() };
         warn_if_others_can_read(key, warnings);
         Ok(identity)
     }

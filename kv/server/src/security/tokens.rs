@@ -33,7 +33,7 @@ impl Tokens {
         };
 
         let file = path.display();
-        let bytes = read_file(path)?;
+        let bytes = read_file(path)?.into_bytes();
         warn_if_others_can_read(path, warnings);
 
         let mut tokens = Vec::new();
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn file_has_one_token_per_line() {
-        let known = "# ours\n\n  0123456789abcdef  \nfedcba9876543210\r\n";
+        let known = "\u{feff}# ours\n\n  0123456789abcdef  \nfedcba9876543210\r\n";
         let known = tokens(known).unwrap().unwrap();
 
         assert!(known.contains(b"0123456789abcdef") && known.contains(b"fedcba9876543210"));

@@ -81,8 +81,7 @@ impl Identity {
     /// If the file cannot be read or has another form. The error never contains what the file
     /// holds.
     pub fn from_file(path: &Path) -> anyhow::Result<Self> {
-        let text = String::from_utf8(read_file(path)?).unwrap_or_default();
-        Self::parse(&text).with_context(|| {
+        Self::parse(&read_file(path)?).with_context(|| {
             let file = path.display();
             format!("{file} has no ZooKeeper identity; expected one line, USER:PASSWORD")
         })

@@ -157,6 +157,7 @@ fn open_loop_keeps_its_rate_and_writes_histograms() {
     let cluster = Cluster::start(&dir.path().join("cluster"));
     let file = dir.path().join("latencies.hlog");
     let run = ["--rate", "200", "--duration", "2s", "--distribution", "zipf", "--json"];
+    cluster.run(&["--duration", "200ms", "--histogram", file.to_str().unwrap()]); // It is replaced.
     let report = json(&cluster.run(&[&run[..], &["--histogram", file.to_str().unwrap()]].concat()));
 
     let all = &report["operations"]["all"];
@@ -260,6 +261,30 @@ fn invalid_flags_are_refused_before_any_request() {
         assert!(!said.contains("panicked"), "{said}");
     }
     assert!(!Path::new("never-made").exists());
+}
+
+/// Regression: both files were emptied before the first request.
+#[test]
+fn load_replaces_only_its_own_files_and_only_with_a_result() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = silent.local_addr().unwrap().to_string();
+
+    for (flag, content, code) in [
+        ("--history", "mine", 2),
+        ("--histogram", "mine", 2),
+        ("--history", r#"{"index":0,"session":0,"f":"delete"}"#, 1),
+        ("--histogram", "Tag=all,0.000,1.000,0.100,HISTFAAA", 1),
+    ] {
+        std::fs::write(&file, content).unwrap();
+        let arguments = ["load", "--timeout", "300ms", "--node", &node, flag];
+        let output = kv().args(arguments).arg(&file).output().unwrap();
+
+        assert_eq!(output.status.code(), Some(code), "{flag} {content}: {output:?}");
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), content);
+        assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);
+    }
 }
 
 #[test]

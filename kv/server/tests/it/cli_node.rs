@@ -102,7 +102,12 @@ fn a_value_from_a_file_is_checked_and_need_not_be_text() {
     let copy = data.path().join("copy");
     let got = node.ask(&["get", "bytes", "--output", copy.to_str().unwrap()]);
     assert_eq!((got.status.code(), got.stdout), (Some(0), Vec::new()));
-    assert_eq!(std::fs::read(copy).unwrap(), [0xff, 0, b'a']);
+    assert_eq!(std::fs::read(&copy).unwrap(), [0xff, 0, b'a']);
+
+    // Regression: the value replaced any file.
+    std::fs::write(&copy, "mine").unwrap();
+    let got = node.ask(&["get", "bytes", "--output", copy.to_str().unwrap()]);
+    assert_eq!((got.status.code(), std::fs::read(copy).unwrap()), (Some(2), b"mine".to_vec()));
     assert_eq!(line(&node.ask(&["get", "bytes", "--json"]))["value_hex"], "ff0061");
 
     std::fs::write(&file, vec![0; VALUE_BYTES_MAX + 1]).unwrap();

@@ -44,6 +44,17 @@ fn refused(settings: &str) -> String {
     line
 }
 
+#[test]
+fn config_of_windows_has_the_same_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = written(dir.path(), "[node]\ndata = \"d\"\n");
+    let usual = printed(&file, &[]);
+
+    let text = "\u{feff}[node]\r\ndata = \"d\"\r\n".encode_utf16();
+    std::fs::write(&file, Vec::from_iter(text.flat_map(u16::to_le_bytes))).unwrap();
+    assert_eq!(printed(&file, &[]), usual);
+}
+
 /// Checks that the example file contains every config key with its default, and no others.
 #[test]
 fn example_config_lists_every_setting_and_default() {
@@ -179,6 +190,8 @@ fn config_errors_name_key_value_and_allowed_range() {
         ("[cluster]\nfencing = \"x\"", &["line 2", "`x`", "`epoch`"]),
         ("[timing]\nseal_interval = \"4\"", &["line 2", "`seal_interval`", "\"4\"", "ms"]),
         ("", &["node.data is not set", "--data"]),
+        ("node.data = \"\"", &["node.data is empty"]),
+        ("node.data = \"d\"\nlog.events = \" \"", &["log.events is empty"]),
         ("[node]\ndata = \"d\"\nid = 0", &["node.id is 0", "from 1"]),
         ("[node]\ndata = \"d\"\nlisten = \"x\"", &["node.listen is \"x\"", "HOST:PORT"]),
         (

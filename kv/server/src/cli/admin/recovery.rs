@@ -188,6 +188,6 @@ async fn read(source: &Path) -> anyhow::Result<Description> {
     if source.is_dir() {
         return describe(source).await;
     }
-    serde_json::from_slice(&std::fs::read(source)?)
+    serde_json::from_str(&user_files::read_text(source)?)
         .context("not a complete output of `kv admin describe`")
 }

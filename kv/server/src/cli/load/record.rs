@@ -4,7 +4,6 @@
 //! completion after its reply has arrived. So an operation that ended before another one began
 //! comes first. The checker needs no other order.
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::Path;
 use std::time::Instant;
@@ -14,6 +13,7 @@ use kv::request::Reply;
 use kv_core::Version;
 use parking_lot::Mutex;
 use serde::Serialize;
+use user_files::Draft;
 
 use super::plan::{Kind, Operation, number_in};
 use crate::cli::arguments::Level;
@@ -25,7 +25,7 @@ pub(super) struct HistoryWriter {
 }
 
 struct State {
-    out: BufWriter<File>,
+    out: BufWriter<Draft>,
     next_index: u64,
     next_process: u64,
     /// First error. Nothing is written after it.
@@ -84,16 +84,30 @@ impl Value {
     }
 }
 
+/// Whether a file begins as a history of this command does: with the deletion of a key.
+pub(super) fn is_history(start: &[u8]) -> bool {
+    let first = serde_json::Deserializer::from_slice(start).into_iter::<serde_json::Value>().next();
+    first
+        .and_then(Result::ok)
+        .is_some_and(|line| line["index"] == 0 && line["session"].is_u64() && line["f"] == "delete")
+}
+
 impl HistoryWriter {
-    /// Creates the file of a history.
+    /// Begins a history. An earlier one stays until this one is [published](Self::publish).
     pub(super) fn begin(path: &Path) -> io::Result<Self> {
         let state = State {
-            out: BufWriter::new(File::create(path)?),
+            out: BufWriter::new(Draft::create(path)?),
             next_index: 0,
             next_process: 0,
             failed: None,
         };
         Ok(Self { state: Mutex::new(state), origin: Instant::now() })
+    }
+
+    /// Gives the file its name. If the load is killed later, it has the history so far.
+    pub(super) fn publish(&self) -> io::Result<()> {
+        self.finish()?;
+        self.state.lock().out.get_mut().publish()
     }
 
     /// Starts a new session.

@@ -1,8 +1,7 @@
 //! Report of a run: as a table, as one line of JSON, and as histograms.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufWriter, Write as _};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -132,7 +131,7 @@ impl Report {
     /// Writes the latencies as a log of HdrHistogram, one line for each kind of operation, in
     /// microseconds.
     pub(super) fn write_histograms(&self, path: &Path) -> io::Result<()> {
-        let mut out = BufWriter::new(File::create(path)?);
+        let mut out = Vec::new();
         let mut serializer = V2DeflateSerializer::new();
         let mut log = IntervalLogWriterBuilder::new()
             .with_max_value_divisor(1000.0) // Shows the maximum in milliseconds.
@@ -142,7 +141,7 @@ impl Report {
             log.write_histogram(&stats.latencies, Duration::ZERO, self.measured, Tag::new(name))
                 .map_err(|error| io::Error::other(error.to_string()))?;
         }
-        out.flush()
+        user_files::replace(path, out)
     }
 
     fn rate_of(&self, stats: &OpStats) -> f64 {
@@ -152,6 +151,13 @@ impl Report {
             stats.ok_in_time as f64 / self.measured.as_secs_f64()
         }
     }
+}
+
+/// Whether a file begins as one of [`Report::write_histograms`] does.
+pub(super) fn is_histogram_log(start: &[u8]) -> bool {
+    let start = String::from_utf8_lossy(start);
+    let first = start.lines().find(|line| !line.starts_with('#'));
+    first.is_some_and(|line| line.starts_with("Tag=") && line.contains(",HIST"))
 }
 
 fn count(reasons: &BTreeMap<&'static str, u64>) -> u64 {
