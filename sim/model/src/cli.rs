@@ -8,7 +8,6 @@ mod flags;
 
 pub use flags::{bounds, limits};
 
-use std::fs;
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -111,15 +110,28 @@ struct Files {
 }
 
 impl Files {
-    /// Checks the directories before the exploration, so that a long run does not end with a file
-    /// that cannot be written.
-    fn check_dirs(&self) -> Result<(), Error> {
-        for path in [&self.trace, &self.svg, &self.scenario].into_iter().flatten() {
-            let dir = path.parent().filter(|dir| *dir != Path::new(""));
-            let found = dir.map_or(Ok(()), |dir| fs::read_dir(dir).map(|_| ()));
-            found.map_err(|source| Error::Write { path: path.clone(), source })?;
+    /// Checks the files before the exploration, so that a long run does not end with one that
+    /// cannot be written.
+    fn check(&self) -> Result<(), Error> {
+        let paths = Vec::from_iter([&self.trace, &self.svg, &self.scenario].into_iter().flatten());
+        for (index, path) in paths.iter().enumerate() {
+            if paths[..index].contains(path) && !user_files::is_stream(path) {
+                return Err(Error::SameFile { path: path.to_path_buf() });
+            }
+            user_files::check_writable(path)
+                .map_err(|source| Error::Write { path: path.to_path_buf(), source })?;
         }
-        Ok(())
+
+        let check = |path: &Option<PathBuf>, flag, what, is_own: fn(&str) -> bool| {
+            let Some(path) = path else { return Ok(()) };
+            user_files::check_replaceable(path, what, |start| {
+                is_own(&String::from_utf8_lossy(start))
+            })
+            .map_err(|source| Error::Foreign { flag, source })
+        };
+        check(&self.trace, "--trace", "a trace", trace_file::is_trace)?;
+        check(&self.svg, "--svg", "a diagram of a trace", diagram::is_diagram)?;
+        check(&self.scenario, "--scenario", "an exported scenario", scenario_export::is_exported)
     }
 
     fn write(&self, bounds: Bounds, trace: &Trace, property: Property) -> Result<(), Error> {
@@ -139,7 +151,7 @@ impl Files {
 fn check(arguments: &CheckArguments) -> Result<ExitCode, Error> {
     let CheckArguments { flags, files, .. } = arguments;
     let plans = flags.plans()?;
-    files.check_dirs()?;
+    files.check()?;
     if files.scenario.is_some() {
         plans.iter().try_for_each(|plan| scenario_export::check(&plan.bounds))?;
     }
@@ -244,7 +256,7 @@ fn explore_with_progress(plan: &Plan) -> Result<Findings, Error> {
 fn play(flags: &PlayFlags) -> Result<ExitCode, Error> {
     let first = match &flags.trace {
         Some(path) => {
-            let text = fs::read_to_string(path)
+            let text = user_files::read_text(path)
                 .map_err(|source| Error::Read { path: path.clone(), source })?;
             Play::open(&TraceFile::parse(&text)?)?
         }
@@ -278,7 +290,7 @@ fn serve(first: Play, port: u16, browser: Browser) -> Result<(), Error> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {
-    fs::write(path, text).map_err(|source| Error::Write { path: path.to_owned(), source })
+    user_files::replace(path, text).map_err(|source| Error::Write { path: path.to_owned(), source })
 }
 
 /// Prints to stdout. It ignores errors, since a reader such as `head` may close the pipe early.

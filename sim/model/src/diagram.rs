@@ -31,6 +31,14 @@ const CAPTION_WIDTH: f64 = 600.0;
 const CAPTION_CHARS: usize = 92;
 const LINE: f64 = 15.0;
 
+/// What a diagram shows, for screen readers.
+const DESCRIPTION: &str = "Steps of a trace";
+
+/// Whether a text begins as a diagram does.
+pub fn is_diagram(start: &str) -> bool {
+    start.starts_with("<svg") && start.contains(DESCRIPTION)
+}
+
 /// Draws a trace as SVG.
 pub fn draw(trace: &Trace) -> String {
     let captions: Vec<_> = (0..trace.steps.len()).map(|index| captions(trace, index)).collect();
@@ -56,7 +64,7 @@ pub fn draw(trace: &Trace) -> String {
 
     let width = captions_x(trace.first.members.len()) + CAPTION_WIDTH;
     let size = (width, diagram.rows[trace.steps.len() + 1]);
-    diagram.drawing.file(size, "Steps of a trace")
+    diagram.drawing.file(size, DESCRIPTION)
 }
 
 /// Vertical positions of the steps. Each has room for its caption and for the messages that follow

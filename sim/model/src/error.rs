@@ -22,6 +22,11 @@ pub enum Error {
     NotDirectable,
     #[error("cannot write {}: {source}; pass a file in an existing directory", path.display())]
     Write { path: PathBuf, source: io::Error },
+    /// The file of a flag is not an earlier result.
+    #[error("{source}; give {flag} another file")]
+    Foreign { flag: &'static str, source: io::Error },
+    #[error("two flags name {}; give each its own file", path.display())]
+    SameFile { path: PathBuf },
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error(

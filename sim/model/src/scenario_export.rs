@@ -18,6 +18,14 @@ use crate::network::Envelope;
 use crate::state::State;
 use crate::trace::{Step, Trace};
 
+/// The first line of a scenario file.
+const COMMENT: &str = "# A trace of the model, as a directed run of real nodes.";
+
+/// Whether a text begins as a [`scenario`] does.
+pub fn is_exported(start: &str) -> bool {
+    start.starts_with(COMMENT)
+}
+
 /// Checks that a trace within these bounds can be written as a scenario file.
 ///
 /// # Errors
@@ -79,7 +87,7 @@ fn head(bounds: &Bounds, property: Option<Property>) -> String {
     });
     let fencing = bounds.fencing.name();
     format!(
-        "# A trace of the model, as a directed run of real nodes.\n\
+        "{COMMENT}\n\
          name = \"{name}\"\n\
          seed = 1\n\
          \n\

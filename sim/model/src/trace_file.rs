@@ -46,3 +46,8 @@ impl TraceFile {
 pub fn text(bounds: &Bounds, steps: &Value) -> String {
     format!("{:#}\n", json!({ "bounds": bounds, "steps": steps }))
 }
+
+/// Whether a text begins as a trace file does.
+pub fn is_trace(start: &str) -> bool {
+    start.split_whitespace().take(2).eq(["{", "\"bounds\":"]) && start.contains("\"steps\":")
+}

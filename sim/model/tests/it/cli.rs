@@ -91,6 +91,21 @@ fn json_trace_and_svg_are_written() {
     assert!(fs::read_to_string(svg).unwrap().starts_with("<svg "));
 }
 
+/// Regression: a violation replaced any file.
+#[test]
+fn result_replaces_only_an_earlier_one() {
+    let dir = tempfile::tempdir().unwrap();
+    for flag in ["--trace", "--svg", "--scenario"] {
+        let file = dir.path().join(flag);
+        let code = || check(&["--fencing", "none", flag, file.to_str().unwrap()]).status.code();
+        assert_eq!([code(), code()], [Some(1); 2], "{flag}");
+
+        fs::write(&file, "mine").unwrap();
+        assert_eq!(code(), Some(2), "{flag}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "mine");
+    }
+}
+
 #[test]
 fn property_flag_checks_only_that_property() {
     let output = check(&["--fencing", "none", "--property", "committed-stays"]);
