@@ -48,7 +48,7 @@ fn is_real_dir(path: &Path) -> bool {
 
 /// Reads a TOML file. The error does not name the file.
 pub fn read_toml<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
-    Ok(toml::from_str(&fs::read_to_string(path)?)?)
+    Ok(toml::from_str(&user_files::read_text(path)?)?)
 }
 
 /// The files of the repository: those that git tracks, or would. Without git, or in an unpacked

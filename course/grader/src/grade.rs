@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 
 use self::seeds::Seeds;
 use crate::files::{entries, name_of, write_all};
@@ -24,6 +24,8 @@ pub(crate) use lab::print_graft;
 const WORK: &str = "target/lab/grade";
 /// The file in it with the key for the seeds. It is not among the results, which students get.
 const KEY_FILE: &str = "seeds.key";
+/// The table of scores, in the directory of `--out`.
+const TABLE: &str = "scores.csv";
 
 #[derive(clap::Args)]
 pub(crate) struct Flags {
@@ -108,6 +110,7 @@ pub(crate) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
         submissions.display()
     );
 
+    check_out(flags, &students)?;
     for directory in [out, &root.join(WORK)] {
         fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
     }
@@ -140,6 +143,30 @@ pub(crate) fn grade(root: &Path, flags: &Flags) -> anyhow::Result<()> {
     grade_students(flags, &students, &reference.parts, &|directory| score(Some(directory)))
 }
 
+/// Checks that the results replace only those of an earlier grading of this lab or stage.
+fn check_out(flags: &Flags, students: &[PathBuf]) -> anyhow::Result<()> {
+    const ADVICE: &str = "pass another directory with --out";
+
+    let table = flags.out.join(TABLE);
+    let is_own = |start: &[u8]| {
+        let start = String::from_utf8_lossy(start);
+        start.trim_start_matches('\u{feff}').starts_with(&format!("student,{},", flags.name))
+    };
+    user_files::check_replaceable(&table, "the scores of this lab or stage", is_own)
+        .map_err(|error| anyhow!("{error}; {ADVICE}"))?;
+    if table.exists() {
+        return Ok(());
+    }
+
+    // The table is written first, so without it no file here is a result.
+    for id in students.iter().map(|directory| name_of(directory)) {
+        for path in ["txt", "runs"].map(|end| flags.out.join(format!("{id}.{end}"))) {
+            ensure!(!path.exists(), "{} would be replaced; move it, or {ADVICE}", path.display());
+        }
+    }
+    Ok(())
+}
+
 /// Writes a report and a row of the table for each student. A student's ID is the name of the
 /// directory.
 fn grade_students(
@@ -148,7 +175,7 @@ fn grade_students(
     parts: &[PartScore],
     score: &dyn Fn(&Path) -> anyhow::Result<Graded>,
 ) -> anyhow::Result<()> {
-    let table = flags.out.join("scores.csv");
+    let table = flags.out.join(TABLE);
     let done = open_table(&table, &flags.name, parts)?;
 
     for (number, directory) in (1..).zip(students) {
@@ -226,7 +253,7 @@ fn open_table(table: &Path, name: &str, parts: &[PartScore]) -> anyhow::Result<S
         fs::write(table, header.clone() + "\n")?;
     }
 
-    let mut done = fs::read_to_string(table).with_context(|| table.display().to_string())?;
+    let mut done = user_files::read_text(table).with_context(|| table.display().to_string())?;
     ensure!(
         done.lines().next() == Some(&header),
         "{} has the scores of another lab or stage; pass another directory with --out",
@@ -234,7 +261,7 @@ fn open_table(table: &Path, name: &str, parts: &[PartScore]) -> anyhow::Result<S
     );
     if !done.ends_with('\n') {
         done.push('\n'); // An editor has removed the end of the last line.
-        fs::write(table, &done)?;
+        user_files::replace(table, &done)?;
     }
     Ok(done)
 }
@@ -270,5 +297,28 @@ mod tests {
         assert!(open_table(&table, "elect", &parts).unwrap().ends_with(",\n"));
         let error = open_table(&table, "fence", &parts).unwrap_err();
         assert!(error.to_string().contains("another lab"), "{error}");
+    }
+
+    #[test]
+    fn results_replace_only_those_of_an_earlier_grading() {
+        let out = tempfile::tempdir().unwrap();
+        let flags = Flags {
+            name: "elect".to_owned(),
+            submissions: PathBuf::new(),
+            out: out.path().to_owned(),
+            first_seed: 0,
+            toolchain: Vec::new(),
+            time_limit: 0,
+            no_sandbox: false,
+        };
+        let accepts_with = |name: &str, text: &str| {
+            fs::write(out.path().join(name), text).unwrap();
+            check_out(&flags, &["class/ada".into()]).is_ok()
+        };
+
+        assert!(accepts_with("notes.txt", "mine"));
+        assert!(!accepts_with("ada.txt", "mine"));
+        assert!(!accepts_with(TABLE, "name,grade\n"));
+        assert!(accepts_with(TABLE, "\u{feff}student,elect,note\r\n"));
     }
 }

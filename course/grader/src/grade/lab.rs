@@ -163,7 +163,9 @@ fn read(path: &Path) -> anyhow::Result<String> {
         .and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes))
         .with_context(|| name_of(path))?;
     ensure!(bytes.len() as u64 <= FILE_MAX, "the file {} is larger than 1 MiB", name_of(path));
-    Ok(String::from_utf8_lossy_owned(bytes))
+
+    // A comment in another encoding must not cost the points.
+    Ok(user_files::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy_owned(bytes)))
 }
 
 /// Grafts in a child process, since deeply nested code can overflow the parser's stack.
