@@ -35,8 +35,7 @@ pub(crate) fn describe(dir: &Path) -> anyhow::Result<String> {
 /// Median time of an overwrite of 4 KiB with its sync.
 fn sync_time(dir: &Path) -> anyhow::Result<Duration> {
     use std::os::unix::fs::FileExt as _;
-    let path = dir.join("syncs");
-    let mut file = fs::File::create(&path)?;
+    let mut file = tempfile::tempfile_in(dir)?;
     file.write_all(&[0; 4096])?;
     file.sync_all()?;
     let mut times = Vec::new();
@@ -46,7 +45,6 @@ fn sync_time(dir: &Path) -> anyhow::Result<Duration> {
         file.sync_data()?;
         times.push(began.elapsed());
     }
-    fs::remove_file(&path)?;
     times.sort_unstable();
     Ok(times[SYNCS / 2])
 }

@@ -65,7 +65,8 @@ fn main() -> anyhow::Result<()> {
 impl Options {
     /// Prints the outages of both stores under one kind of fault.
     fn compare(&self, name: &str, fault: &str) -> anyhow::Result<()> {
-        let scenario = self.dir.join(format!("{name}.toml"));
+        let work = tempfile::tempdir()?;
+        let scenario = work.path().join(format!("{name}.toml"));
         fs::write(&scenario, self.scenario(fault)?)?;
 
         let program = format!("program={}", self.kv.display());
