@@ -7,7 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use regex::bytes::Regex;
 
 use crate::rocksdb;
 use crate::steps::{build_programs_with, cargo};
@@ -37,6 +38,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
     fs::create_dir_all(&bin).and_then(|()| tempfile::tempfile_in(&bin)).with_context(|| {
         format!("cannot write to {}; choose another directory with --root", bin.display())
     })?;
+    PROGRAMS.iter().try_for_each(|name| check_replaceable(&bin.join(name)))?;
 
     let mut build = cargo(&["build", "--locked", "--release"]);
     for feature in &flags.features {
@@ -71,6 +73,24 @@ fn default_root() -> Option<PathBuf> {
     Some(env::home_dir()?.join(".cargo"))
 }
 
+/// Refuses to replace a script, or another project's program of the same name.
+fn check_replaceable(path: &Path) -> anyhow::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+
+    // Each release of both programs has the name of the project in its messages.
+    let content = fs::read(path).unwrap_or_default();
+    let is_own = content.contains(&0) && Regex::new("splitbrain")?.is_match(&content);
+    ensure!(
+        is_own,
+        "{} exists and is not a program of Splitbrain; move it, or choose another directory with \
+         --root",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Copies a program into a directory.
 fn place(program: &Path, bin: &Path, name: &str) -> anyhow::Result<()> {
     // A running program cannot be overwritten. A rename leaves it its old file, and is atomic.
@@ -84,6 +104,18 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn only_a_program_of_this_project_is_replaced() {
+        let bin = tempfile::tempdir().unwrap();
+        let script = bin.path().join("kv");
+        assert!(check_replaceable(&script).is_ok());
+        assert!(check_replaceable(&env::current_exe().unwrap()).is_ok());
+
+        fs::write(&script, "#!/bin/sh\nexec /opt/splitbrain/kv\n").unwrap();
+        assert!(check_replaceable(&script).is_err());
+        assert!(check_replaceable("/bin/sh".as_ref()).is_err());
+    }
 
     #[test]
     fn installed_program_is_executable_and_leaves_the_old_file_intact() {
