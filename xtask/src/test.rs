@@ -48,6 +48,17 @@ pub(crate) enum Size {
     Nightly,
 }
 
+impl Size {
+    /// Time after which a test counts as hanging. No test of this size comes near it.
+    fn timeout(self) -> Duration {
+        match self {
+            Self::Short => Duration::from_mins(20),
+            Self::Long => Duration::from_mins(30),
+            Self::Nightly => Duration::from_hours(3),
+        }
+    }
+}
+
 /// A share of CI that can run on a machine of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Part {
@@ -364,7 +375,7 @@ impl Run<'_> {
             let threads = 2 * std::thread::available_parallelism()?.get();
             command.arg(format!("--test-threads={threads}"));
         }
-        timed(title, || libtest::run(command, &names))
+        timed(title, || libtest::run(command, &names, self.size.timeout()))
     }
 
     /// Whether a test belongs to this run.

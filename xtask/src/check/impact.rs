@@ -46,6 +46,9 @@ const SHARED: &[(&str, &[&str])] = &[
 /// The store's tests start their servers with this package. Its own tests cover that.
 const STARTS_SERVERS: &str = "splitbrain-hosts";
 
+/// Packages, each with those whose programs its tests run. Cargo does not know of these.
+const RUNS_PROGRAMS: &[(&str, &[&str])] = &[("splitbrain", &["kv-flat", "kv-server"])];
+
 /// The names of packages.
 type Names = BTreeSet<String>;
 
@@ -98,6 +101,9 @@ impl Workspace {
             let manifest = package.manifest_path.strip_prefix(&metadata.workspace_root)?;
             let dir = manifest.with_file_name("").into();
             let name = package.name.to_string();
+            for (_, programs) in RUNS_PROGRAMS.iter().filter(|(user, _)| *user == name) {
+                dev_dependencies.extend(programs.iter().map(ToString::to_string));
+            }
             packages.push(Package { name, dir, dependencies, dev_dependencies });
         }
         Ok(Self(packages))
@@ -173,6 +179,9 @@ mod tests {
             ("testbed/tracer/tests/it/main.rs", "splitbrain-tracer", "splitbrain", false),
             ("kv/core/src/lib.rs", "kv-server", "splitbrain-tracer", true),
             ("kv/server/src/main.rs", "kv-server", "kv-core", false),
+            ("kv/server/src/main.rs", "splitbrain", "splitbrain-hosts", false),
+            ("kv/src/lib.rs", "splitbrain", "splitbrain-tracer", true),
+            ("kv/tests/it/main.rs", "kv", "splitbrain", false),
             ("kv/conformance/src/lib.rs", "kv", "kv-core", true),
             ("scenarios/suite/kv/new.toml", "sim", "kv", true),
         ] {
