@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use crate::name::Name;
 use crate::problem::{Problem, listed};
+use crate::script::WindowsScript;
 use crate::spec::scenario::{FaultKind, ScenarioError};
-use crate::spec::script::WindowsScript;
 use crate::spec::system::SystemError;
 use crate::units::ByteSize;
 use crate::workload::Check;

@@ -26,6 +26,7 @@
 //! | [`name`], [`paths`] | short names that users choose; relative paths |
 //! | [`date`], [`secrets`] | when a run begins; the values that no output may have |
 //! | [`interrupt`], `stderr` | Ctrl-C; the macro [`notice!`] |
+//! | [`script`] | scripts that cannot run, since they were saved on Windows |
 //! | [`fault_event`] | the recorded events of faults |
 //! | [`workload`] | what clients do, and what is checked about it |
 //! | [`spec`] | the formats of system files and scenarios |
@@ -57,6 +58,7 @@ pub mod plan;
 pub mod problem;
 pub mod run;
 pub mod schema;
+pub mod script;
 pub mod secrets;
 pub mod seed;
 pub mod spec;

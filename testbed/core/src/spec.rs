@@ -5,5 +5,4 @@ pub mod known_failure;
 mod load;
 pub mod pattern;
 pub mod scenario;
-pub mod script;
 pub mod system;

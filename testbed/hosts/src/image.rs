@@ -43,7 +43,7 @@ use self::layer::Tree;
 use self::source::Source;
 pub(crate) use self::user::Account;
 use crate::error::ImageError;
-use crate::host::data::fingerprint;
+use crate::fingerprint::fingerprint;
 
 const FILES: &str = "files";
 const DESCRIPTION: &str = "image.json";

@@ -8,6 +8,7 @@
 mod client;
 mod cluster;
 pub mod error;
+mod fingerprint;
 mod host;
 pub mod image;
 pub mod real;

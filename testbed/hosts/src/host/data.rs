@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use testbed::notice;
-use testbed::run::repeat::hash;
 use walkdir::WalkDir;
 use walkdir::os::unix::{FileTypeExt as _, MetadataExt as _};
 
@@ -70,21 +69,6 @@ impl Listing {
         self.0.retain(|name, version| earlier.0.get(name) != Some(version));
         self.0.into_keys().collect()
     }
-}
-
-/// A hash of the names, modes, sizes and times in a tree. It shows that a cached copy has lost or
-/// changed a file, without reading any.
-pub(crate) fn fingerprint(root: &Path) -> io::Result<String> {
-    let mut entries = Vec::new();
-    for entry in WalkDir::new(root) {
-        let entry = entry?;
-        let file = entry.metadata()?;
-        let content = file.is_file().then(|| (file.len(), file.mtime(), file.mtime_nsec()));
-        entries.push((entry.relative_path().as_os_str().to_owned(), file.mode(), content));
-    }
-
-    entries.sort();
-    Ok(hash(entries))
 }
 
 /// Whether a tree has a Unix socket.

@@ -16,6 +16,7 @@ use testbed::run::repeat::hash;
 use tracer::Access;
 
 use crate::error::Error;
+use crate::fingerprint::fingerprint;
 use crate::host::confined::remove_root;
 use crate::host::data;
 
@@ -100,7 +101,7 @@ impl<'a> Entry<'a> {
         let Manifest { inputs, files, result } =
             serde_json::from_slice(&fs::read(self.dir.join(MANIFEST)).ok()?).ok()?;
         let is_current = inputs.iter().all(|(path, then)| Input::of(path, then.is_listed) == *then);
-        (is_current && data::fingerprint(&self.dir.join(FILES)).ok()? == files).then_some(result)
+        (is_current && fingerprint(&self.dir.join(FILES)).ok()? == files).then_some(result)
     }
 
     /// Copies the sandbox into the entry, which is valid while the `seen` paths are unchanged.
@@ -131,7 +132,7 @@ impl<'a> Entry<'a> {
 
         self.make_room()?;
         data::copy(self.sandbox, &self.dir.join(FILES)).map_err(io::Error::other)?;
-        let files = data::fingerprint(&self.dir.join(FILES))?;
+        let files = fingerprint(&self.dir.join(FILES))?;
         fs::write(self.dir.join(MANIFEST), serde_json::to_vec(&Manifest { inputs, files, result })?)
     }
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use testbed::script::{WindowsScript, check_command, check_words};
 use testbed::spec::scenario::Scenario;
-use testbed::spec::script::{WindowsScript, check_command, check_words};
 use testbed::spec::system::{Description, Probe, Role, Template};
 
 /// Checks the commands of the system files, of `--bin`, and the one after `--`.

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::interrupt;
 use crate::problem::listed;
-use crate::spec::script::check_command;
+use crate::script::check_command;
 use crate::units::HumanDuration;
 use crate::workload::Breakdown;
 
