@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `tool.rs` | the program Compose |
 //! | `project.rs` | what it prints, in the spellings of its versions |
+//! | `variables.rs` | which values come from outside the file |
 //! | `fields.rs` | which fields are obeyed, which do not matter, and which are refused |
 //! | `convert.rs` | the system file |
 
@@ -19,6 +20,7 @@ mod convert;
 mod fields;
 mod project;
 mod tool;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,11 +28,13 @@ use std::path::Path;
 use parking_lot::Mutex;
 use testbed::error::Error;
 use testbed::paths::real_path;
+use testbed::run::variables::{DOT_ENV, Variables, of_file};
 use testbed::secrets;
 use testbed::spec::system::{System, SystemError};
 
 use self::project::Project;
 use self::tool::Compose;
+use self::variables::Written;
 
 /// The key of our settings, at the top of a file and in a service.
 const EXTENSION: &str = "x-splitbrain";
@@ -40,6 +44,8 @@ const EXTENSION: &str = "x-splitbrain";
 enum ComposeError {
     #[error("cannot read it: {0}; correct the path")]
     Unreadable(std::io::Error),
+    #[error("cannot write a temporary file for Compose: {0}; set TMPDIR")]
+    NoProbe(std::io::Error),
     #[error("nothing can read it; install Docker Compose")]
     NoTool,
     #[error("`{command}` fails; correct that first:{output}")]
@@ -62,7 +68,7 @@ pub(crate) fn is_file(name: &str) -> bool {
 
 /// Reads a Compose file, and builds its images, unless this process has done so.
 pub(crate) fn system(file: &str) -> Result<System, Error> {
-    static TEXTS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    static TEXTS: Mutex<BTreeMap<String, (String, Variables)>> = Mutex::new(BTreeMap::new());
 
     let in_file = |why: &dyn std::fmt::Display| Error::Usage(format!("{file}: {why}"));
     let path = std::path::absolute(file).map_err(|error| in_file(&error))?;
@@ -73,46 +79,55 @@ pub(crate) fn system(file: &str) -> Result<System, Error> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
 
     // The lines of the generated text would mean nothing to the user.
-    let parse = |text: &str| {
-        System::parse_in(path.parent(), &name, file, text).map_err(|error| match error {
+    let parse = |text: &str, variables: &Variables| {
+        let parsed = System::parse_in(path.parent(), &name, file, text);
+        let mut system = parsed.map_err(|error| match error {
             SystemError::Line(error) => in_file(&error.problem),
             other => other.into(),
-        })
+        })?;
+        system.variables.clone_from(variables);
+        Ok::<_, Error>(system)
     };
 
     let mut texts = TEXTS.lock();
-    if let Some(text) = texts.get(file) {
-        return parse(text);
+    if let Some((text, variables)) = texts.get(file) {
+        return parse(text, variables);
     }
 
     let compose = Compose::find(&path).map_err(|error| in_file(&error))?;
-    let project = compose.config().map_err(|error| in_file(&error))?;
-    note_secrets(&project);
+    let written = Written::in_file(&path);
+
+    // An error of Compose may quote a value.
+    let used = secrets::environment().filter(|(name, _)| written.names.contains(name));
+    secrets::note_variables(used.chain(of_file(&dir.join(DOT_ENV))));
+
+    let (project, resolved) = compose.config(&written.names).map_err(|error| in_file(&error))?;
+    let variables = written.variables(&project, resolved);
+    note_secrets(&project, &written, &variables);
 
     let text = convert::system_file(&project).map_err(|error| in_file(&error))?;
-    let system = parse(&text)?;
+    let system = parse(&text, &variables)?;
     compose.build(&project).map_err(|error| in_file(&error))?;
 
-    texts.insert(file.to_owned(), text);
+    texts.insert(file.to_owned(), (text, variables));
     Ok(system)
 }
 
-/// Keeps the passwords of `.env` and of the services, and all `secrets`, out of all output.
-fn note_secrets(project: &Project) {
-    let variables = project.services.values().flat_map(|service| &service.environment);
-    let stated = variables.filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
-
+/// Keeps the values from outside, and the files of all `secrets`, out of all output.
+fn note_secrets(project: &Project, written: &Written, variables: &Variables) {
     // A service often has its own name as its password, and all output needs that name.
-    let names = Vec::from_iter(project.services.keys().map(Path::new).chain([&*project.dir]));
-    secrets::note(stated, &names);
+    secrets::note_public(project.services.keys().cloned());
+    secrets::note_variables(variables.clone());
 
-    // A replay finds a secret from a variable in that variable again.
-    let declared = project.secrets.iter().filter_map(|(name, source)| {
-        let (name, value) = match &source.environment {
-            Some(variable) => (variable.clone(), std::env::var(variable).ok()?),
-            None => (name.to_uppercase(), std::fs::read_to_string(source.file.as_ref()?).ok()?),
-        };
-        Some((name, value.trim_end().to_owned()))
-    });
-    secrets::note_declared(declared, &names);
+    // A short value is masked only after its name, and a service may have it under another one.
+    let entries = project.services.values().flat_map(|service| service.environment.clone());
+    let stated = entries.filter_map(|(name, value)| Some((name, value?)));
+    secrets::note_variables(stated.filter(|(name, value)| {
+        written.refers(name) && variables.values().any(|own| own == value)
+    }));
+
+    secrets::note_variables(project.secrets.iter().filter_map(|(name, source)| {
+        let content = std::fs::read_to_string(source.file.as_ref()?).ok()?;
+        Some((name.to_uppercase(), content.trim_end().to_owned()))
+    }));
 }

@@ -331,9 +331,26 @@ pub enum FindingError {
     /// It has this newer format.
     #[error("this finding is from a newer version of splitbrain (format {0}); upgrade to use it")]
     Newer(u64),
-    /// Its flags need the value of this variable.
-    #[error("this finding needs the variable {0}, whose value it does not record; export {0}")]
+    /// It was recorded with these variables, which are not set.
+    #[error(
+        "this finding needs {0}, whose value it does not record; export it or put it in .env, or \
+         if it no longer matters, change its fingerprint in finding.json to \"any\""
+    )]
     Variable(String),
+    /// It was recorded with these `--env` flags, whose values nothing supplies.
+    #[error("this finding does not record the values of its variables; pass {0}")]
+    Env(String),
+    /// These flags of it refer to a variable that does not have the recorded value.
+    #[error(
+        "this finding does not record the value of {name} in `{flags}`; export {name} with the \
+         recorded value, or pass those flags yourself"
+    )]
+    Reference {
+        /// The variable.
+        name: String,
+        /// The flags.
+        flags: String,
+    },
     /// These flags of it had a secret.
     #[error("this finding does not record the secret in `{0}`; pass that flag with its value")]
     Withheld(String),

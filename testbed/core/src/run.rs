@@ -38,6 +38,7 @@ pub mod statistics;
 pub mod subject;
 mod traffic;
 pub mod until;
+pub mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

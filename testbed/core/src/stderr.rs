@@ -6,6 +6,7 @@
 macro_rules! notice {
     ($($arguments:tt)*) => {{
         use ::std::io::Write as _;
-        let _ = ::std::writeln!(::std::io::stderr(), $($arguments)*);
+        let line = $crate::run::redaction::masked(&::std::format!($($arguments)*));
+        let _ = ::std::writeln!(::std::io::stderr(), "{line}");
     }};
 }

@@ -11,7 +11,7 @@
 //! | `relay.rs`, `pipes.rs` | the streams of nodes that have no network; those in real time |
 //! | `files.rs`, `outputs.rs` | the root of a machine; the files that are copied out of it |
 //! | `volumes.rs` | where the mounts of images are |
-//! | `named.rs`, `environment.rs` | the paths and the variables of the user that a system needs |
+//! | `named.rs` | the paths and the variables of the user that a system needs |
 //! | `excerpt.rs`, `printed.rs` | the lines of a log that a message shows; those of a page |
 //! | `denied.rs`, `listener.rs` | the denied calls and the addresses that a message shows |
 //! | `progress.rs`, `traffic.rs` | the lines about a slow run; who sends to whom |
@@ -31,7 +31,6 @@ pub(crate) mod denied;
 mod descendant;
 #[cfg_attr(not(all(target_os = "linux", target_arch = "x86_64")), path = "host/disks/absent.rs")]
 pub(crate) mod disks;
-pub(crate) mod environment;
 pub(crate) mod excerpt;
 pub(crate) mod files;
 pub(crate) mod launch;

@@ -8,14 +8,15 @@
 //! ...              the directory of the smallest run: system file, history, logs and page
 //! ```
 //!
-//! No file has the user's directories or secrets (`run/redaction.rs`). Paths begin at the working
-//! directory, so a finding may move within a project, or to another checkout. The checksums reveal
-//! damage, but no forgery: what a finding may run is up to `trust.rs`.
+//! No file has the user's directories or values (`run/redaction.rs`, `values.rs`). Paths begin at
+//! the working directory, so a finding may move within a project, or to another checkout. The
+//! checksums reveal damage, but no forgery: what a finding may run is up to `trust.rs`.
 
 mod file_checksum;
 mod flags;
 mod read;
 mod trust;
+mod values;
 mod versions;
 mod write;
 
@@ -27,6 +28,7 @@ use testbed::run::result::{SeedReport, Symptom};
 use testbed::run::subject::Subject;
 
 pub use self::read::{SavedFinding, dir_of, discover};
+pub use self::values::Differences;
 pub use self::versions::Versions;
 pub use self::write::{Draft, Evidence, check_replaceable};
 use crate::rate::Rate;
@@ -136,10 +138,16 @@ pub struct Manifest {
     pub test: Test,
     /// The variables that stand as `${NAME}` in the flags.
     variables: BTreeSet<String>,
-    /// The names that stand like that for secrets.
+    /// The names that stand like that for secrets which no variable can fill in.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     withheld: BTreeSet<String>,
+    /// The fingerprint of each of the user's values, by its name.
+    #[serde(default)]
+    fingerprints: BTreeMap<String, String>,
     versions: Versions,
+    /// Whether each value has a fingerprint. Version 0.5 has written none.
+    #[serde(default)]
+    has_fingerprints: bool,
     /// The checksum of each other file, by its path.
     files: BTreeMap<String, String>,
 }
@@ -198,11 +206,11 @@ fn log_failures(scenario: &Scenario) -> Vec<String> {
     patterns.map(ToString::to_string).collect()
 }
 
-/// The checksum of a manifest. It leaves out the flags, which users edit when their program moves.
+/// The checksum of a manifest. It leaves out the flags and the fingerprints, which users may edit.
 fn checksum(manifest: &serde_json::Value) -> String {
     let mut manifest = manifest.clone();
     if let Some(fields) = manifest.as_object_mut() {
-        fields.retain(|name, _| name != "flags" && name != "checksum");
+        fields.retain(|name, _| !["checksum", "fingerprints", "flags"].contains(&&**name));
     }
     manifest.sort_all_objects();
     hash(manifest.to_string())

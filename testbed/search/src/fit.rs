@@ -10,6 +10,8 @@ use testbed::installed;
 use testbed::name::Name;
 use testbed::problem::listed;
 use testbed::run::backend::Backend;
+use testbed::run::variables;
+use testbed::secrets;
 use testbed::spec::scenario::{
     Capability, Change, DiskFault, Draws, Fault, Need, Point, Scenario, ScenarioFile,
     ScheduledFault,
@@ -36,6 +38,10 @@ const ELEMENT_BYTES: f64 = 32.0;
 /// Names the first unsupported fault, feature or image, or the memory that a run would need.
 pub fn check(backend: &dyn Backend, file: &ScenarioFile, limit: ByteSize) -> Result<(), Error> {
     let scenario = &file.scenario;
+    variables::admit(scenario)?;
+    if backend.is_real_time() {
+        secrets::note_environment(); // There, programs get all of it.
+    }
     let repertoire = Repertoire::new(backend, file);
 
     if let Some(reason) = backend.unsupported_cluster(scenario) {

@@ -13,6 +13,7 @@ use testbed::judge::{Judge, Judgement, Outcome, Sought};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
+use testbed::run::redaction::masked;
 use testbed::run::result::{Inputs, Kind, RunResult, SeedReport, Symptom};
 use testbed::run::runner::{check_not_aborted, check_started, run_plan};
 use testbed::spec::scenario::{Scenario, ScheduledFault};
@@ -202,7 +203,7 @@ impl Regression<'_> {
     fn has_test_passed(&self, reported: &[TestCase]) -> Option<bool> {
         let Manifest { finding, test, .. } = self.manifest;
         let name = finding.test_name()?;
-        let own = Vec::from_iter(reported.iter().filter(|case| case.name == name));
+        let own = Vec::from_iter(reported.iter().filter(|case| masked(&case.name) == masked(name)));
         let has_passed = |case: &&TestCase| case.status == TestStatus::Passed;
 
         if test.failed_cases.is_empty() {
@@ -211,8 +212,9 @@ impl Regression<'_> {
 
         let is_listed =
             test.has_report || reported.iter().any(|case| case.status != TestStatus::Failed);
-        let is_mended =
-            |id: &String| reported.iter().any(|case| case.id == *id && has_passed(&case));
+        let is_mended = |id: &String| {
+            reported.iter().any(|case| masked(&case.id) == masked(id) && has_passed(&case))
+        };
         is_listed.then(|| test.failed_cases.iter().all(is_mended))
     }
 

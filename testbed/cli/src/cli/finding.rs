@@ -57,7 +57,11 @@ impl Source {
 
     pub(super) fn scenario(&self, sut: &SystemUnderTest) -> Result<ScenarioFile, Error> {
         match &self.finding {
-            Some(saved) => saved.scenario(sut, saved.file_named_by(&self.name)).map(Into::into),
+            Some(saved) => {
+                let scenario = saved.scenario(sut, saved.file_named_by(&self.name))?;
+                saved.check_values(&scenario)?;
+                Ok(scenario.into())
+            }
             None => Ok(sut.find(&self.name)?),
         }
     }
@@ -90,7 +94,7 @@ pub(super) fn completed(
         check_harmless(host, saved, rest.clone(), flags.clone())?;
     }
 
-    let rest = saved.resolve(rest)?;
+    let rest = saved.resolve(rest, &flags.program.env.iter().cloned().collect())?;
     let invalid = |error: &dyn std::fmt::Display| Error::Usage(error.to_string());
     flags.system.extend(rest.system);
     flags.set.extend(rest.set);

@@ -12,12 +12,12 @@ use testbed::error::Error;
 use testbed::name::Name;
 use testbed::notice;
 use testbed::problem::listed;
-use testbed::run::redaction::environment;
+use testbed::run::variables::{self, DOT_ENV};
 use testbed::secrets;
 use testbed::spec::scenario::{
     PeriodicFault, Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
 };
-use testbed::spec::system::{SHIPPED, System};
+use testbed::spec::system::{SHIPPED, Suite, System};
 use testbed::units::ByteSize;
 use testbed::workload::{CommandLine, WorkloadKind};
 
@@ -97,6 +97,13 @@ pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {
 #[expect(clippy::unnecessary_wraps, reason = "clap needs a Result")]
 pub(super) fn fault_name(text: &str) -> Result<String, !> {
     Ok(PeriodicFault::from_str(text, false).map_or_else(|_| text.to_owned(), PeriodicFault::name))
+}
+
+/// Whether a shell gives its programs a variable of this name as it has got it.
+fn shell_passes(name: &str) -> bool {
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        && !name.starts_with(|first: char| first.is_ascii_digit())
+        && !["_", "IFS", "LINENO", "OPTIND", "PPID", "PWD"].contains(&name)
 }
 
 fn rate_factor(text: &str) -> Result<f64, &'static str> {
@@ -243,8 +250,9 @@ impl Selection {
         host: Host,
         output: &OutputFlags,
     ) -> Result<Vec<SelectedSystem>, Error> {
-        self.note_secrets();
+        self.note_secrets(output);
         let mut systems = self.read_systems(host)?;
+        systems.iter().for_each(|named| variables::note_system(&named.system));
         let command = self.command()?;
         if let Some(command) = &command
             && systems.is_empty()
@@ -280,17 +288,39 @@ impl Selection {
             .collect()
     }
 
-    /// Keeps the secrets in the environment and in these flags out of all further output.
-    fn note_secrets(&self) {
-        let here = std::env::current_dir().unwrap_or_default();
-        let words = self.system.iter().chain(&self.program.bin).chain(&self.command.arguments);
-        let files =
-            Vec::from_iter(words.map(Path::new).filter(|path| path.exists()).chain([&*here]));
+    /// Keeps the user's values in these flags out of all further output.
+    fn note_secrets(&self, output: &OutputFlags) {
+        let arguments = &self.command.arguments;
+        let settings = || self.set.iter().chain(&self.upgrade);
+        let words = arguments.iter().chain(settings().map(|(_, value)| value));
 
-        let flags = self.program.env.iter().chain(&self.set).chain(&self.upgrade).cloned();
-        let in_urls = self.command.arguments.iter().filter_map(|word| secrets::password_in(word));
-        let passwords = in_urls.map(|password| ("PASSWORD".to_owned(), password.to_owned()));
-        secrets::note(environment().chain(flags).chain(passwords), &files);
+        // The output needs the names of what is tested, and of its files.
+        let program = arguments.first().filter(|word| self.has_command() && !word.contains('='));
+        let names = self.system.iter().chain(&self.variant).chain(&self.program.bin).chain(program);
+        secrets::note_public(names.chain(&self.program.outputs).cloned());
+        secrets::note_public(self.workload.iter().map(|workload| workload.source().to_string()));
+        let scenarios = Suite::value_variants().iter().flat_map(|suite| suite.names());
+        secrets::note_public(scenarios.map(str::to_owned));
+
+        let paths = words.clone().filter_map(|word| word.split("::").next());
+        secrets::note_public(paths.filter(|path| Path::new(path).exists()).map(str::to_owned));
+        let dirs = std::env::current_dir().into_iter().chain(output.out.clone());
+        secrets::note_public(dirs.map(|dir| dir.display().to_string()));
+
+        // The user's shell may have put the value of any variable into a flag.
+        let texts = Vec::from_iter(words.chain(self.program.env.iter().map(|(_, value)| value)));
+        let is_in_flag = |(name, value): &(String, String)| {
+            let is_dir = name == "PWD" || name == "HOME";
+            !is_dir && secrets::is_long(value) && texts.iter().any(|text| text.contains(value))
+        };
+
+        // They are noted together, so that a password within one keeps the name of another.
+        let of_shell = secrets::environment().filter(is_in_flag);
+        let of_file = variables::of_file(DOT_ENV.as_ref());
+        secrets::note_variables(self.program.env.iter().cloned().chain(of_shell).chain(of_file));
+
+        secrets::note_command(arguments);
+        settings().for_each(|(name, value)| secrets::note_field(name, value));
     }
 
     /// Whether a stranger may choose this value of a parameter of the selected systems.
@@ -325,6 +355,12 @@ impl Selection {
             return refuse(
                 "the command after -- is the workload; remove --workload and --rate-factor",
             );
+        }
+        if let Some((name, _)) = self.program.env.iter().find(|(name, _)| !shell_passes(name)) {
+            return refuse(&format!(
+                "a shell starts the command, and would not pass on the variable {name}; remove its \
+                 --env, and put `env {name}=VALUE` before the command"
+            ));
         }
         let templates = super::command::templates(&self.command.arguments)?;
         if templates.is_none() {

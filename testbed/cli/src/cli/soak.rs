@@ -19,8 +19,8 @@ use testbed::error::Error;
 use testbed::notice;
 use testbed::output::report::Report;
 use testbed::run::backend::Backend;
-use testbed::run::redaction::masked;
-use testbed::run::repeat::{hash, hint};
+use testbed::run::redaction::{Redaction, saved_text};
+use testbed::run::repeat::{hash, hint, without_secrets};
 use testbed::run::subject::Subject;
 use testbed::spec::scenario::Scenario;
 use testbed::units::HumanDuration;
@@ -202,7 +202,11 @@ fn config(
     let mut recorded = BTreeMap::new();
     for source in &flags.scenarios {
         if let Some(dir) = finding::dir_of(source) {
-            recorded.insert(source.clone(), SavedFinding::open(&dir)?.manifest.finding.what);
+            let saved = SavedFinding::open(&dir)?;
+            for scenario in scenarios.clone().filter(|scenario| scenario.source == *source) {
+                saved::check_same_values(&saved, scenario)?;
+            }
+            recorded.insert(source.clone(), saved.manifest.finding.what);
         }
     }
 
@@ -280,16 +284,19 @@ pub(super) fn tested_commit(host: Host, backend: &dyn Backend, scenario: &Scenar
         return commit();
     }
 
+    // A whole hash of a secret would confirm a guess of it.
     let Subject { arguments, set, upgrade, env, .. } = Subject::of(scenario);
     let paths = Subject::files(scenario).into_iter().filter(|path| path.is_file());
-    let files: Vec<_> = paths.flat_map(std::fs::read).collect();
-    let environment: Vec<_> = env.into_iter().map(|variable| hint(&variable)).collect();
+    let read = |path: PathBuf| without_secrets(&path).or_else(|| std::fs::read(path).ok());
+    let files: Vec<_> = paths.filter_map(read).collect();
+    let environment =
+        Vec::from_iter(env.values().chain(scenario.system().variables.values()).map(hint));
 
-    // A whole hash of a secret would confirm a guess of it.
     let settings = set.iter().chain(&upgrade).map(|(name, value)| format!("{name}={value}"));
-    let words = Vec::from_iter(arguments.into_iter().chain(settings).map(|word| masked(&word)));
+    let words =
+        Redaction::of_secrets().words(&Vec::from_iter(arguments.into_iter().chain(settings)));
     let images = backend.images(scenario).unwrap_or_default();
-    hash((files, images, &scenario.system().text, words, set.len(), environment))
+    hash((files, images, saved_text(scenario.system()), words, set.len(), environment))
 }
 
 /// Commit of the repository in which this program was built, or else the version of the program.

@@ -1,12 +1,17 @@
 //! Runs the program Compose.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use checker::text::{printable, quoted};
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 use testbed::notice;
 use testbed::run::redaction::masked;
+use testbed::run::variables::Variables;
 
 use super::project::Project;
 use super::{ComposeError, EXTENSION};
@@ -17,6 +22,21 @@ const PROGRAMS: [&[&str]; 3] =
 
 /// Number of the last lines of its output that an error shows.
 const LINES_SHOWN: usize = 15;
+
+/// A service that we add to the file, so that Compose prints the values of some variables.
+const PROBE: &str = "splitbrain-variables";
+
+/// The variables of the services, as text. Version 1 prints `12e45` without quotes, and a plain
+/// reading would take that for a number.
+#[derive(Deserialize)]
+struct Environments {
+    services: BTreeMap<String, Environment>,
+}
+
+#[derive(Deserialize)]
+struct Environment {
+    environment: Option<BTreeMap<String, Option<String>>>,
+}
 
 /// Compose with one file.
 pub(super) struct Compose<'a> {
@@ -45,11 +65,29 @@ impl<'a> Compose<'a> {
         Ok(Self { program, file, text })
     }
 
-    /// The file as Compose understands it.
-    pub(super) fn config(&self) -> Result<Project, ComposeError> {
+    /// The file as Compose understands it, and the values that Compose has for some variables.
+    pub(super) fn config(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> Result<(Project, Variables), ComposeError> {
+        let addition = json!({ "services": { PROBE: { "image": PROBE, "environment": names } } });
+        let mut probe = NamedTempFile::with_suffix(".yaml").map_err(ComposeError::NoProbe)?;
+        write!(probe, "{addition}").map_err(ComposeError::NoProbe)?;
+
+        let printed = self.run(Some(probe.path()), &["config"])?;
         let invalid = |error: serde_norway::Error| ComposeError::Invalid(error.to_string());
-        let mut config =
-            unescaped(serde_norway::from_str(&self.run(&["config"])?).map_err(invalid)?);
+        let mut config: Value = serde_norway::from_str(&printed).map_err(invalid)?;
+        let as_text: Environments = serde_norway::from_str(&printed).map_err(invalid)?;
+        for (name, service) in as_text.services {
+            config["services"][name]["environment"] = json!(service.environment);
+        }
+        let mut config = unescaped(config);
+
+        let services = config.get_mut("services").and_then(Value::as_object_mut);
+        let probed = services.and_then(|all| all.shift_remove(PROBE)).unwrap_or_default();
+        let values = probed["environment"].as_object().into_iter().flatten();
+        let values =
+            values.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.into())));
 
         // Version 1 leaves out the extensions at the top.
         if let Some(fields) =
@@ -58,7 +96,7 @@ impl<'a> Compose<'a> {
             let written: Value = serde_norway::from_str(&self.text).unwrap_or_default();
             fields.extend(written.get(EXTENSION).map(|own| (EXTENSION.to_owned(), own.clone())));
         }
-        Project::new(config, self.file.parent().unwrap_or(self.file))
+        Ok((Project::new(config, self.file.parent().unwrap_or(self.file))?, values.collect()))
     }
 
     /// Builds the images that have a `build`, so that a run tests the present code.
@@ -72,13 +110,13 @@ impl<'a> Compose<'a> {
 
         if !names.is_empty() {
             notice!("building {}", names.join(", "));
-            self.run(&[&["build"], &names[..]].concat())?;
+            self.run(None, &[&["build"], &names[..]].concat())?;
         }
         Ok(())
     }
 
-    /// Returns what a subcommand prints.
-    fn run(&self, arguments: &[&str]) -> Result<String, ComposeError> {
+    /// Returns what a subcommand prints. `addition` is a further file, which no error shows.
+    fn run(&self, addition: Option<&Path>, arguments: &[&str]) -> Result<String, ComposeError> {
         let file = self.file.to_string_lossy();
         let words = [self.program, &["-f", &file], arguments].concat();
         let failed = |output: String| {
@@ -89,7 +127,12 @@ impl<'a> Compose<'a> {
             ComposeError::Tool { command, output: masked(&output) }
         };
 
-        let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..words.len() - arguments.len()]);
+        if let Some(addition) = addition {
+            command.arg("-f").arg(addition);
+        }
+        let output = command.args(arguments).stdin(Stdio::null()).output();
         let output = output.map_err(|error| failed(error.to_string()))?;
         let [stdout, stderr] = [&output.stdout, &output.stderr]
             .map(|bytes| String::from_utf8_lossy(bytes).into_owned());

@@ -215,6 +215,34 @@ secrets: { word: { file: ./word.txt } }
         .assert(0, &[]);
 }
 
+/// Regression: a value of `.env` in a command was in the system file of a finding.
+#[test]
+#[ignore = "long, needs images"]
+fn finding_refers_to_the_values_of_a_compose_file() {
+    let site = site(&["shell"]);
+    let dot_env = |mode: &str| site.write(".env", &format!("A=Xk29-made-up\nMODE={mode}\n"));
+    dot_env("q7");
+    site.write("web.env", "B='Yk30 {ip} made-up'\nC=12e45\n");
+    let compose = r#"
+services:
+  web:
+    image: splitbrain-test/shell
+    command: [sh, -c, 'echo $$0 $$B; exec nc -ll -p 80 -e echo $$1', "${A}", "${MODE}"]
+    env_file: web.env
+    ports: ["18080:80"]
+"#;
+    site.write("compose.yaml", compose);
+    site.write("test.sh", "grep fine < /dev/tcp/localhost/18080");
+    site.line("shrink no-faults -s compose.yaml --seed 1 --out bug -- bash test.sh").assert(0, &[]);
+    site.shell("grep -r -e made-up -e 12e45 bug || grep q7 bug/*.toml bug/*.json").assert(1, &[]);
+    site.line("replay bug").fails(&["exit_code"], &["has the same operations"]);
+
+    dot_env("fine");
+    site.line("run bug --runs 1").assert(3, &["recorded run: MODE"]);
+    site.write(".env", "MODE=q7");
+    site.line("replay bug").assert(2, &["needs A"]);
+}
+
 #[test]
 #[ignore = "long, needs images"]
 fn each_command_tests_the_present_code() {

@@ -73,18 +73,39 @@ fn finding_runs_the_same_command_in_any_environment() {
     site.shell(&format!("GITHUB_JOB=integration CACHE_KEY=integration bin/{SHRINK} {flags}"))
         .assert(0, &[]);
 
-    site.shell("GITHUB_JOB=unit CACHE_KEY=unit MODE=unit bin/splitbrain run bug").assert(1, &[]);
-    site.shell("mkdir b; mv bug *.sh b; cd b; ../bin/splitbrain run bug --trust").assert(1, &[]);
+    let run = "bin/splitbrain run bug --env MODE=integration";
+    site.shell(&format!("GITHUB_JOB=unit CACHE_KEY=unit MODE=unit {run}")).assert(1, &[]);
+    site.shell(&format!("mkdir b; mv bug *.sh b; cd b; ../{run} --trust")).assert(1, &[]);
 }
 
 #[test]
 #[ignore = "needs virtual time"]
-fn pass_of_a_finding_names_the_variables_that_have_changed() {
+fn finding_does_not_pass_with_other_code_paths() {
     let site = site();
     site.write("test.sh", "test -z \"$PYTHONPATH\"");
-    site.shell(&format!("PYTHONPATH=lib bin/{SHRINK} -- sh test.sh")).assert(0, &[]);
+    site.shell("PYTHONPATH=lib bin/splitbrain shrink no-faults --seed 1 --out bug -- sh test.sh")
+        .assert(0, &[]);
 
-    site.shell("bin/splitbrain run bug").assert(0, &["recorded run: PYTHONPATH"]);
+    site.shell("bin/splitbrain run bug").assert(3, &["recorded run: PYTHONPATH"]);
+}
+
+/// Version 0.5 has written the archive's finding, with `PYTHONPATH=lib`, and with `--env` for
+/// `MODE=buggy` and `DB_PASSWORD=made-up-4711`.
+#[test]
+#[ignore = "needs virtual time"]
+fn finding_of_version_0_5_replays_and_tests_a_fix() {
+    let site = site();
+    fs::write(site.path("old.tar.gz"), include_bytes!("../finding-of-0.5.tar.gz")).unwrap();
+    site.shell("tar xzf old.tar.gz").assert(0, &[]);
+    let with = |variables: &str, command: &str| {
+        site.shell(&format!("{variables} bin/splitbrain {command} --trust"))
+    };
+
+    let recorded = "PYTHONPATH=lib DB_PASSWORD=made-up-4711";
+    with(recorded, "replay bug").assert(1, &["the same operations"]);
+    with("PYTHONPATH=lib", "replay bug").assert(2, &["DB_PASSWORD"]);
+    with("DB_PASSWORD=made-up-4711", "run bug").assert(3, &["recorded run: PYTHONPATH"]);
+    with(recorded, "run bug --env MODE=fixed").assert(0, &[]);
 }
 
 #[test]
@@ -112,8 +133,9 @@ fn no_output_has_a_secret_and_printed_commands_still_work() {
         site.shell("grep -rl secret-47 --exclude-dir=bin .").assert(1, &[]);
     }
 
-    // An equal value does not show that the flag came from this variable.
-    with_secret(&site, "splitbrain run bug").explains(2, &["password="]);
+    // The finding takes each value from the variable that it came from.
+    with_secret(&site, "splitbrain run bug").explains(2, &["--env URL="]);
+    with_secret(&site, "URL=db://me:$API_TOKEN@x splitbrain run bug").assert(1, &[]);
 }
 
 /// Regression: the prefixes of runtimes let tokens in.

@@ -21,7 +21,7 @@ use crate::installed;
 use crate::judge::Judgement;
 use crate::name::Name;
 use crate::run::backend::Backend;
-use crate::run::redaction::Redaction;
+use crate::run::redaction::{Redaction, saved_text};
 use crate::run::repeat;
 use crate::run::result::{Claim, Excused, RunResult, SeedReport};
 use crate::run::subject::Subject;
@@ -255,7 +255,7 @@ pub fn fill(
     fs::write(dir.join("scenario.toml"), with_seed.to_toml())?;
 
     for scope in scenario.topology().scopes() {
-        if let Some(text) = &scope.system.text {
+        if let Some(text) = saved_text(scope.system) {
             fs::write(dir.join(scope.saved_name()), text)?;
         }
     }

@@ -3,21 +3,30 @@
 //! Programs print what they like, so texts are searched for the values themselves. A path becomes
 //! relative to the working directory, and the value of a variable becomes `${NAME}`.
 
+mod spelling;
+pub(super) mod strings;
+
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use memchr::memmem;
 use serde_json::Value;
 
-use super::subject::Subject;
+use self::strings::Text;
+use super::subject::{Subject, contexts};
 use crate::paths::relative;
-use crate::secrets;
+pub use crate::secrets::environment;
+use crate::secrets::{self, Reach, Secret};
 use crate::spec::scenario::{Call, CallKind, Scenario};
+use crate::spec::system::{System, Template};
 
-/// A value of fewer characters occurs by chance, as `1` and `true` do, and so is not replaced.
+/// Least length of a form that is derived from a value, and of a value that no program was given.
 const LENGTH_MIN: usize = 8;
+
+/// The fields of a scenario that have a regular expression.
+const PATTERNS: [&str; 2] = ["matching", "reply_to"];
 
 /// Paths in these directories are the same for every user, and stay absolute.
 const SYSTEM_DIRS: [&str; 8] = ["/bin", "/dev", "/etc", "/lib", "/nix", "/opt", "/sbin", "/usr"];
@@ -33,7 +42,16 @@ pub struct Redaction {
 struct Rule {
     private: String,
     public: String,
-    is_dir: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Debug)]
+enum Kind {
+    Dir,
+    /// A value, wherever it occurs.
+    Value,
+    /// A value that also occurs by chance.
+    Short(Secret),
 }
 
 impl Redaction {
@@ -74,9 +92,20 @@ impl Redaction {
     }
 
     fn with_secrets(mut self) -> Self {
-        for (name, value) in secrets::known() {
-            self.add(&name, &value, secrets::LENGTH_MIN);
+        for secret in secrets::known().iter() {
+            if secret.reach == Reach::Everywhere {
+                self.add(&secret.name, &secret.value);
+            } else {
+                let private = secret.value.clone();
+                let public = placeholder(&secret.name);
+                self.rules.push(Rule { private, public, kind: Kind::Short(secret.clone()) });
+            }
         }
+        self.sorted()
+    }
+
+    fn sorted(mut self) -> Self {
+        self.rules.sort_by_key(|rule| Reverse(rule.private.len()));
         self
     }
 
@@ -89,39 +118,57 @@ impl Redaction {
         };
 
         let mut redaction = Self { rules: of_dirs.clone() };
-        redaction.rules.sort_by_key(|rule| Reverse(rule.private.len()));
         for (name, value) in variables.iter().filter(|(_, value)| !is_known_path(value)) {
-            redaction.add(name, value, LENGTH_MIN);
+            // Logs are recorded line by line.
+            for line in value.lines().map(str::trim).filter(|line| line.len() >= LENGTH_MIN) {
+                redaction.add(name, line);
+            }
         }
-        redaction
+        redaction.sorted()
     }
 
-    /// Adds the rules for the forms of a value that have at least this many bytes.
-    fn add(&mut self, name: &str, value: &str, length_min: usize) {
-        // Logs are recorded line by line, messages are JSON, and reports are XML or HTML.
-        let markup = maud::html! { (value) }.into_string();
-        let mut forms = BTreeSet::from([escaped(value), markup, value.to_owned()]);
-        forms.extend(value.lines().map(|line| line.trim().to_owned()));
-        for private in forms.into_iter().filter(|form| form.len() >= length_min) {
-            self.rules.push(Rule { private, public: placeholder(name), is_dir: false });
+    /// Adds the rules for a value, and for what may be made of it.
+    fn add(&mut self, name: &str, value: &str) {
+        let encoded =
+            spelling::in_base64(value).into_iter().filter(|form| form.len() >= LENGTH_MIN);
+        for private in encoded.chain([value.to_owned()]) {
+            self.rules.push(Rule { private, public: placeholder(name), kind: Kind::Value });
         }
 
         // The pattern of a point has only the words of a line or a path, and must stay valid.
         let words = CallKind::of(Call::Log, value).pattern;
         if words.contains(".*") && words.len() >= LENGTH_MIN && !value.starts_with('/') {
-            self.rules.push(Rule { private: words, public: ".*".to_owned(), is_dir: false });
+            self.rules.push(Rule { private: words, public: ".*".to_owned(), kind: Kind::Value });
         }
-        self.rules.sort_by_key(|rule| Reverse(rule.private.len()));
     }
 
     /// A text without private values.
     pub fn text(&self, text: &str) -> String {
-        self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(&text))
+        self.text_after("", text)
     }
 
-    /// Whether a text has a private value.
-    pub fn changes(&self, text: &str) -> bool {
-        self.text(text) != text
+    /// The same for a text that follows another, as an argument follows its flag.
+    pub fn text_after(&self, before: &str, text: &str) -> String {
+        self.rules.iter().fold(text.to_owned(), |text, rule| rule.apply(before, text))
+    }
+
+    /// The words of a command without private values.
+    pub fn words(&self, words: &[String]) -> Vec<String> {
+        let in_context = contexts(words).into_iter().zip(words);
+        in_context.map(|(before, word)| self.text_after(&before, word)).collect()
+    }
+
+    /// A scenario or a system file without private values. It stays valid.
+    pub fn toml(&self, file: &str) -> String {
+        let string = |text: &Text| {
+            let redacted = self.text_after(&text.context(), &text.value);
+            if !PATTERNS.contains(&text.key()) {
+                return redacted;
+            }
+            self.rules.iter().fold(redacted, |pattern, rule| pattern.replace(&rule.public, ".*"))
+        };
+        strings::changed(file, string, |comment| self.text(comment))
+            .unwrap_or_else(|| self.text(file))
     }
 
     /// Removes the private values from a file.
@@ -142,8 +189,11 @@ impl Redaction {
         if path.extension().is_some_and(|end| end == "html") {
             return Some(needed.page(&text));
         }
+        if path.extension().is_some_and(|end| end == "toml") {
+            return Some(needed.toml(&text));
+        }
         if !path.extension().is_some_and(|end| end == "json" || end == "jsonl") {
-            return Some(needed.text(&text));
+            return Some(needed.text(&text)).filter(|redacted| *redacted != text);
         }
 
         // Only strings change, so that the file stays valid.
@@ -185,67 +235,110 @@ impl Redaction {
         }
     }
 
-    /// The names of the variables whose placeholders are in a redacted text.
-    pub fn variables_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = &'a str> {
-        let used = self.rules.iter().filter(|rule| text.contains(&rule.public));
-        used.filter_map(|rule| rule.public.strip_circumfix("${", '}'))
-    }
-
     /// The rules that may apply to a file, if any do. Most large files need none.
     fn needed_for(&self, bytes: &[u8]) -> Option<Self> {
         let occurs = |text: &str| memmem::find(bytes, text.as_bytes()).is_some();
+        let has_cut = occurs("…");
+
         let mut rules = self.rules.clone();
-        rules.retain(|rule| occurs(rule.head()) || occurs(&escaped(rule.head())));
+        rules.retain(|rule| {
+            let runs = spelling::plain_runs(&rule.private);
+            let has_context = match &rule.kind {
+                Kind::Short(secret) if secret.reach == Reach::Nowhere => {
+                    spelling::plain_runs(&secret.context).into_iter().all(occurs)
+                }
+                _ => true,
+            };
+            has_context && occurs(runs[0]) && (has_cut || runs.into_iter().all(occurs))
+        });
         (!rules.is_empty()).then_some(Self { rules })
     }
 }
 
 impl Rule {
-    /// The start of the private text, which is enough to recognize it.
-    fn head(&self) -> &str {
-        match self.private.char_indices().nth(LENGTH_MIN) {
-            Some((end, _)) if !self.is_dir => &self.private[..end],
-            _ => &self.private,
+    fn apply(&self, before: &str, text: String) -> String {
+        let starts = match self.kind {
+            Kind::Dir => text.match_indices(&self.private).map(|(start, _)| start).collect(),
+            Kind::Value | Kind::Short(_) => spelling::starts(&self.private, &text),
+        };
+        if starts.is_empty() {
+            return text;
         }
-    }
 
-    fn apply(&self, text: &str) -> String {
-        let mut redacted = String::new();
-        let mut rest = text;
-        while let Some(start) = rest.find(self.head()) {
-            redacted += &rest[..start];
-            rest = &rest[start..];
-
-            if let Some(length) = self.matched(&redacted, rest) {
-                redacted += &self.public;
-                rest = &rest[length..];
-            } else {
-                let mut characters = rest.chars();
-                redacted.extend(characters.next());
-                rest = characters.as_str();
+        let mut redacted = before.to_owned();
+        let mut done = 0;
+        for start in starts {
+            if start >= done {
+                redacted += &text[done..start];
+                done = start;
+                if let Some(length) = self.matched(&redacted, &text[start..]) {
+                    redacted += &self.public;
+                    done += length;
+                }
             }
         }
-        redacted + rest
+        redacted.split_off(before.len()) + &text[done..]
     }
 
-    /// The number of bytes to replace at the start of `rest`, which begins with the head.
+    /// The number of bytes to replace at the start of `rest`.
     fn matched(&self, before: &str, rest: &str) -> Option<usize> {
-        let equal = rest.chars().zip(self.private.chars()).take_while(|(seen, own)| seen == own);
-        let length = equal.map(|(seen, _)| seen.len_utf8()).sum();
+        let length = spelling::length(&self.private, rest)?;
         let after = &rest[length..];
-
-        // A message may quote only the start of a long line.
-        let is_whole = length == self.private.len() || after.starts_with('…');
 
         // `/work` is no part of `/workload`, nor of `/usr/work` or `../work`.
         let is_in_name = |sign: char| sign.is_alphanumeric() || sign == '_' || sign == '-';
-        let word = before.trim_end_matches(is_in_name);
-        let is_other_path = self.private.starts_with('/')
-            && (after.starts_with(is_in_name) && self.is_dir
+        let is_other_path = || {
+            let word = before.trim_end_matches(is_in_name);
+            after.starts_with(is_in_name)
                 || before.ends_with('.')
-                || word.len() < before.len() && word.ends_with('/'));
-        (is_whole && !is_other_path).then_some(length)
+                || word.len() < before.len() && word.ends_with('/')
+        };
+        let applies = match &self.kind {
+            Kind::Dir => !is_other_path(),
+            Kind::Value => true,
+            Kind::Short(secret) => secret.is_masked(before, after),
+        };
+        applies.then_some(length)
     }
+}
+
+/// The text of a system as the directory of a run has it. Nothing runs that copy, so it loses each
+/// value that Compose may have filled in, however short that is.
+#[must_use]
+pub fn saved_text(system: &System) -> Option<String> {
+    let mut variables =
+        Vec::from_iter(system.variables.iter().filter(|(_, value)| !value.is_empty()));
+    variables.sort_by_key(|(_, value)| Reverse(value.len()));
+
+    let string = |text: &Text| {
+        let own = system.variables.get(text.key()).map(|value| Template::escape(value));
+        if own.as_ref() == Some(&text.value) {
+            return placeholder(text.key());
+        }
+        with_placeholders(&text.value, &variables)
+    };
+    let written = system.text.as_ref()?;
+    let file = strings::changed(written, string, str::to_owned);
+    Some(Redaction::of_secrets().toml(file.as_ref().unwrap_or(written)))
+}
+
+/// Replaces the values of variables, except for a short one within a longer word.
+fn with_placeholders(text: &str, variables: &[(&String, &String)]) -> String {
+    let mut replaced = String::new();
+    let mut rest = text;
+    while let Some(next) = rest.chars().next() {
+        let found = variables.iter().find_map(|(name, value)| {
+            let after = rest.strip_prefix(&Template::escape(value)).or(rest.strip_prefix(*value))?;
+            let is_in_word = replaced.ends_with(char::is_alphanumeric)
+                || after.starts_with(char::is_alphanumeric);
+            (value.len() >= secrets::LENGTH_MIN || !is_in_word).then(|| (placeholder(name), after))
+        });
+
+        let (part, after) = found.unwrap_or_else(|| (next.to_string(), &rest[next.len_utf8()..]));
+        replaced += &part;
+        rest = after;
+    }
+    replaced
 }
 
 /// The words that the files of a run have in any environment.
@@ -277,7 +370,7 @@ fn rules_of_dirs<'a>(
     public
         .into_iter()
         .filter(|(dir, _)| dir.is_absolute() && dir.parent().is_some())
-        .map(|(dir, public)| Rule { private: dir.display().to_string(), public, is_dir: true })
+        .map(|(dir, public)| Rule { private: dir.display().to_string(), public, kind: Kind::Dir })
         .collect()
 }
 
@@ -285,21 +378,10 @@ fn is_of_system(path: &Path) -> bool {
     SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
 }
 
-/// A text as it appears inside a string of JSON.
-fn escaped(text: &str) -> String {
-    let quoted = Value::from(text).to_string();
-    quoted[1..quoted.len() - 1].to_owned()
-}
-
 /// A text without the known [`secrets`].
 #[must_use]
 pub fn masked(text: &str) -> String {
     Redaction::of_secrets().text(text)
-}
-
-/// The variables of this process.
-pub fn environment() -> impl Iterator<Item = (String, String)> {
-    env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
 }
 
 /// What stands for the value of a variable.
@@ -317,7 +399,7 @@ mod tests {
         let variables = [("JOB", "12345678"), ("CI", "true"), ("URL", "db://ada:pw@x")];
         let mut redaction =
             Redaction::new(dirs, &variables.map(|(name, value)| (name.into(), value.into())));
-        redaction.add("PASS", "a\"b\"c", secrets::LENGTH_MIN);
+        redaction.add("PASS", "a\"b\"c");
         redaction
     }
 
@@ -338,6 +420,13 @@ mod tests {
         let redaction = Redaction::new(Vec::new(), &[("LOGIN".into(), "correct-horse".into())]);
         let kind = CallKind::of(Call::Log, "opens correct-horse.aof");
         assert_eq!(redaction.text(&kind.pattern), "opens.*.*.*aof");
+    }
+
+    #[test]
+    fn scenario_stays_valid() {
+        let file = "seed = 12345678 # 12345678\nname = '12345678'\npoint.matching = 'a12345678'";
+        let redacted = "seed = 12345678 # ${JOB}\nname = \"${JOB}\"\npoint.matching = \"a.*\"";
+        assert_eq!(redaction().toml(file), redacted);
     }
 
     #[test]

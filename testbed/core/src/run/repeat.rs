@@ -28,6 +28,9 @@ pub(crate) const FILE: &str = "inputs.json";
 /// Size in bytes above which a file is known by its size and its time, not by its content.
 const HASHED_MAX: u64 = 64 << 20;
 
+/// Size in bytes above which a file is no mere list of settings, and is not searched for secrets.
+const SEARCHED_MAX: u64 = 16 << 10;
+
 /// Hashes of the inputs. Variables may be secrets, and so have only a [`hint`].
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Fingerprint {
@@ -68,6 +71,19 @@ pub fn hash_of_file(path: &Path) -> Option<String> {
     })
 }
 
+/// The same for a hash that others may see. That of a file such as `.env` would confirm a guess of
+/// its password, so it leaves out the secrets.
+pub fn public_hash_of_file(path: &Path) -> Option<String> {
+    without_secrets(path).map(hash).or_else(|| hash_of_file(path))
+}
+
+/// The content of a small file without its secrets, if it has any.
+pub fn without_secrets(path: &Path) -> Option<Vec<u8>> {
+    path.metadata().ok().filter(|file| file.is_file() && file.len() <= SEARCHED_MAX)?;
+    let redacted = Redaction::of_secrets().file(Path::new(""), &fs::read(path).ok()?)?;
+    Some(redacted.into_bytes())
+}
+
 fn hints(inputs: &Inputs) -> BTreeMap<String, String> {
     inputs.environment.iter().map(|(name, value)| (name.clone(), hint(value))).collect()
 }
@@ -79,14 +95,16 @@ impl Fingerprint {
 
         let mut files = BTreeMap::new();
         for path in inputs.files.iter().filter(|path| !suspects::is_of_kernel(path)) {
-            if let Some(hash) = hash_of_file(path) {
+            if let Some(hash) = public_hash_of_file(path) {
                 files.insert(redaction.text(&normalized(path)), hash);
             }
         }
 
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        let command = inputs.command.iter().map(|word| redaction.text(word)).collect();
-        let (images, platform) = (inputs.images.clone(), inputs.platform.clone());
+        let command = redaction.words(&inputs.command);
+        let images = inputs.images.iter().map(|(name, id)| (redaction.text(name), id.clone()));
+        let images = images.collect();
+        let platform = inputs.platform.clone();
         Self { version, command, environment, files, images, platform }
     }
 
@@ -135,7 +153,7 @@ impl Fingerprint {
         // The later run may not have opened all of these files, so they are hashed again.
         let home = std::env::var("HOME").unwrap_or_default();
         for (path, recorded) in &self.files {
-            let again = || hash_of_file(path.replace(&placeholder("HOME"), &home).as_ref());
+            let again = || public_hash_of_file(path.replace(&placeholder("HOME"), &home).as_ref());
             if later.files.get(path).cloned().or_else(again).as_ref() != Some(recorded) {
                 changes.push(path.clone());
             }

@@ -80,7 +80,7 @@ impl Subject {
     /// The flags as on a command line, without secrets. `more` follow those that name the system.
     #[must_use]
     pub fn line(&self, more: &[String]) -> String {
-        let flag = |name: &str, value: &str| format!("--{name} {}", shell_word(value));
+        let flag = |name: &str, value: &str| format!("--{name} {}", shell_word("", value));
 
         let mut words = Vec::from_iter(self.system.iter().map(|file| flag("system", file)));
         words.extend(self.bin.iter().map(|file| flag("bin", file)));
@@ -94,22 +94,34 @@ impl Subject {
 
         if !self.arguments.is_empty() {
             words.push("--".to_owned());
-            words.extend(self.arguments.iter().map(|word| shell_word(word)));
+            let contexts = contexts(&self.arguments);
+            words.extend(
+                contexts.iter().zip(&self.arguments).map(|(before, word)| shell_word(before, word)),
+            );
         }
         words.join(" ")
     }
 
     /// The settings and variables whose values match, and the arguments if any of them does.
+    /// `matches` gets the text before a value, and the value.
     #[must_use]
-    pub fn only(&self, matches: impl Fn(&str) -> bool) -> Self {
+    pub fn only(&self, matches: impl Fn(&str, &str) -> bool) -> Self {
         let Self { mut arguments, mut set, mut upgrade, mut env, .. } = self.clone();
-        if !arguments.iter().any(|word| matches(word)) {
+        if !contexts(&arguments).iter().zip(&arguments).any(|(before, word)| matches(before, word))
+        {
             arguments.clear();
         }
         for values in [&mut set, &mut upgrade, &mut env] {
-            values.retain(|_, value| matches(value));
+            values.retain(|name, value| matches(&format!("{name}="), value));
         }
         Self { arguments, set, upgrade, env, ..Self::default() }
+    }
+
+    /// The arguments and the settings, each with the text before it on a command line.
+    pub fn given_mut(&mut self) -> impl Iterator<Item = (String, &mut String)> {
+        let settings = self.set.iter_mut().chain(&mut self.upgrade);
+        let arguments = contexts(&self.arguments).into_iter().zip(&mut self.arguments);
+        arguments.chain(settings.map(|(name, value)| (format!("{name}="), value)))
     }
 
     /// All values.
@@ -124,6 +136,11 @@ impl Subject {
             .chain(&mut self.scratch)
             .chain(&mut self.outputs)
     }
+}
+
+/// The text before each word of a command.
+pub(super) fn contexts(words: &[String]) -> Vec<String> {
+    [String::new()].into_iter().chain(words.iter().map(|word| format!("{word} "))).collect()
 }
 
 /// A path as text, without repeated slashes and inner `.` components.

@@ -92,6 +92,8 @@ pub struct System {
 
     /// The text of its file, which the directory of a run keeps.
     pub text: Option<String>,
+    /// The user's values that were filled into that text, if it was made of a Compose file.
+    pub variables: BTreeMap<String, String>,
     /// At least one. The first is the default.
     pub(super) variants: Vec<Variant>,
 }
@@ -322,6 +324,7 @@ impl System {
             upgrade: BTreeMap::new(),
 
             text: None,
+            variables: BTreeMap::new(),
             variants,
         }
     }

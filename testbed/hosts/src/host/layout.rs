@@ -30,6 +30,8 @@ use testbed::installed::search_path;
 use testbed::paths::real_path;
 use testbed::plan::Plan;
 use testbed::run::assertions::Assertions;
+use testbed::run::subject::normalized;
+use testbed::run::variables::{PROXIES, locates_code};
 use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
 
@@ -37,7 +39,6 @@ pub(crate) use self::container::Container;
 pub(crate) use self::exits::Exit;
 use self::exits::Exits;
 use super::data::Listing;
-use super::environment::PROXIES;
 use super::files;
 use super::named::Named;
 use super::sandbox::Sandbox;
@@ -259,21 +260,31 @@ impl Layout {
         self.root.as_ref().map(|root| root.seen_path(&real)).unwrap_or(real)
     }
 
-    /// An argument or the value of a variable, with the paths of existing files as programs see
-    /// them. A path of one name, such as `/app`, may be that of a URL, and stays.
+    /// An argument as programs get it. If it is just the path of an existing file, it becomes the
+    /// one that is the same in every checkout. A path of one name, such as `/app`, may be that of a
+    /// URL, and stays.
     pub(crate) fn seen_text(&self, text: &str) -> String {
-        let seen = |part: &str| {
-            let path = Path::new(part);
-            let root = self.root.as_ref()?;
-            let seen = root.seen_path(path);
+        let path = Path::new(text);
+        let Some(root) = &self.root else { return text.to_owned() };
+        let seen = root.seen_path(path);
 
-            // Whether an output exists on the host changes from run to run.
-            let is_input = || path.exists() && root.host_path(&seen).is_some();
-            let slash = if part.ends_with('/') { "/" } else { "" };
-            (seen != path && path.iter().count() > 2 && is_input())
-                .then(|| format!("{}{slash}", seen.display()))
-        };
-        Vec::from_iter(text.split(':').map(|part| seen(part).unwrap_or(part.to_owned()))).join(":")
+        // Whether an output exists on the host changes from run to run.
+        let is_input = || path.exists() && root.host_path(&seen).is_some();
+        let is_plain = normalized(path) == text.trim_suffix('/') && path.iter().count() > 2;
+        if seen == path || !is_plain || !is_input() {
+            return text.to_owned();
+        }
+        let slash = if text.ends_with('/') { "/" } else { "" };
+        format!("{}{slash}", normalized(&seen))
+    }
+
+    /// The value of a variable as programs get it. It is unchanged, unless it lists the directories
+    /// of their code.
+    pub(crate) fn seen_value(&self, name: &str, value: &str) -> String {
+        if !locates_code(name) {
+            return value.to_owned();
+        }
+        Vec::from_iter(value.split(':').map(|path| self.seen_text(path))).join(":")
     }
 
     /// The path that the user knows of what programs see.

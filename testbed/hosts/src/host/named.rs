@@ -9,18 +9,14 @@ use std::{env, fs};
 use nix::unistd::getuid;
 use root::TEMPORARY;
 use testbed::installed::search_path;
+use testbed::run::variables::{self, Variables, scripts_named_by, words_of};
 use testbed::spec::scenario::Scenario;
-use testbed::spec::system::{path_words, text};
-
-use super::environment::{self, Variables};
+use testbed::spec::system::path_words;
 
 const RUN: &str = "/run";
 
 /// What is in `/run`, or may link there, and is not the state of a server.
 const INPUTS_IN_RUN: [&str; 3] = ["/etc/resolv.conf", "/run/media", "/run/secrets"];
-
-/// A larger file is not searched for the names of variables and files.
-const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// What the command line, the system files and their scripts name.
 #[derive(Default)]
@@ -34,24 +30,16 @@ pub(crate) struct Named {
 impl Named {
     pub(crate) fn by(scenario: &Scenario) -> Self {
         let here = Path::new(".");
-        let mut named = Self::default();
-
-        let mut sources = Vec::new();
-        for scope in scenario.topology().scopes() {
-            let values = scope.variant.parameters.names().filter_map(|name| scope.parameter(name));
-            let upgrade = scenario.upgrade().values();
-            let texts = values.chain(upgrade.values().map(text)).chain(scope.system.text.clone());
-            sources.extend(named.add(texts.collect(), scope.dir()));
+        let mut named = Self { variables: variables::passed(scenario), ..Self::default() };
+        for (dir, texts) in variables::system_texts(scenario) {
+            named.add(&texts, dir);
         }
 
         let mut texts = Vec::new();
         if let Some(node) = scenario.system().node_command() {
-            named.variables = environment::of_node(node);
             texts.push(node.path.display().to_string());
             texts.extend_from_slice(&node.arguments);
             texts.extend(node.environment.iter().map(|(_, value)| value.clone()));
-        } else {
-            named.variables = environment::named_in(&sources);
         }
         if let Some(command) = scenario.command() {
             texts.extend_from_slice(&command.words);
@@ -60,27 +48,17 @@ impl Named {
             texts.extend(command.environment.iter().map(|(_, value)| value.clone()));
         }
         texts.extend(named.variables.values().cloned());
-        named.add(texts, here);
+        named.add(&texts, here);
         named
     }
 
-    /// Adds the words of some texts, and of the scripts that those name. Returns all these texts.
-    fn add(&mut self, texts: Vec<String>, dir: &Path) -> Vec<Vec<u8>> {
-        // A whole line is a path even if it has spaces.
-        let mut words =
-            BTreeSet::from_iter(texts.iter().filter(|text| !text.contains('\n')).cloned());
-        words.extend(texts.iter().flat_map(|text| path_words(text.as_bytes())).map(str::to_owned));
-
-        let is_script = |path: &PathBuf| {
-            path.metadata()
-                .is_ok_and(|file| file.is_file() && (1..=SCRIPT_BYTES_MAX).contains(&file.len()))
-        };
-        let paths = words.iter().map(|word| dir.join(word)).filter(is_script);
-        let scripts = Vec::from_iter(paths.flat_map(fs::read));
+    /// Adds the words of some texts, and of the scripts that those name.
+    fn add(&mut self, texts: &[String], dir: &Path) {
+        let mut words = words_of(texts);
+        let scripts = scripts_named_by(&words, dir);
         words.extend(scripts.iter().flat_map(|script| path_words(script)).map(str::to_owned));
 
         self.words.entry(fs::canonicalize(dir).unwrap_or_default()).or_default().extend(words);
-        scripts.into_iter().chain(texts.into_iter().map(String::into_bytes)).collect()
     }
 
     fn words(&self) -> impl Iterator<Item = (&Path, &Path)> {
@@ -170,7 +148,7 @@ mod tests {
 
         let mut named = Named::default();
         let always = named.temporary_entries();
-        named.add(vec![source], "/usr".as_ref());
+        named.add(&[source], "/usr".as_ref());
         assert_eq!(&named.temporary_entries() - &always, [venv.path().to_owned()].into());
     }
 }

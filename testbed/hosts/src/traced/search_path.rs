@@ -13,8 +13,7 @@ use checker::text::quoted;
 use root::{Entry, Root};
 use rustix::fs::{Access, access};
 use testbed::installed::search_path;
-use testbed::run::redaction::environment;
-use testbed::secrets::is_secret;
+use testbed::secrets::{self, environment};
 
 use crate::host::files::BIN;
 
@@ -89,8 +88,10 @@ impl SearchPath {
         // A shim searches `PATH` without its own directory, and must not find itself there.
         let mut for_shims = format!("PATH={} ", quoted(&joined(root, &self.original)));
         for (name, value) in BTreeMap::from_iter(environment()) {
-            if OF_MANAGERS.iter().any(|start| name.starts_with(start)) && !is_secret(&name, &value)
-            {
+            if OF_MANAGERS.iter().any(|start| name.starts_with(start)) {
+                // The version that one selects is no secret, and names a directory.
+                let is_version = name.ends_with("_VERSION");
+                secrets::note_variables((!is_version).then(|| (name.clone(), value.clone())));
                 for_shims += &format!("{name}={} ", quoted(&value));
             }
         }

@@ -3,11 +3,11 @@
 use std::hash::Hash;
 
 use root::{Entry, Root};
+use testbed::run::variables::Variables;
 use tracer::{Command, Credentials};
 
 use super::job::Job;
 use super::search_path::SEARCH_PATH;
-use crate::host::environment::Variables;
 use crate::host::files::USER_VARIABLES;
 use crate::host::launch::{Purpose, Script};
 use crate::host::layout::Layout;
@@ -47,7 +47,8 @@ impl View {
         root.put("/etc/localtime", Entry::Link("/usr/share/zoneinfo/UTC".into()));
         root.put("/etc/timezone", Entry::File("UTC\n".to_owned()));
 
-        let seen = |(name, value): (&String, &String)| (name.clone(), layout.seen_text(value));
+        let seen =
+            |(name, value): (&String, &String)| (name.clone(), layout.seen_value(name, value));
         let mut environment = Variables::from_iter(passed.iter().map(seen));
         let stated = FIXED.into_iter().chain(USER_VARIABLES).chain([("PATH", &*search_path)]);
         environment.extend(stated.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -58,7 +59,7 @@ impl View {
                 SEARCH_PATH.link_to(&node.path).unwrap_or_else(|| root.seen_path(&node.path));
             command_line.push(program.display().to_string());
             command_line.extend(node.arguments.iter().map(|word| layout.seen_text(word)));
-            environment.extend(node.environment.iter().map(|(name, value)| seen((name, value))));
+            environment.extend(node.environment.iter().cloned());
         }
         Self { is_connected: command_line.is_empty(), command_line, environment, root }
     }
@@ -77,10 +78,9 @@ impl View {
             environment.insert(VIRTUAL_TIME.to_owned(), "1".to_owned());
         }
 
-        let seen = |(name, value): &(String, String)| (name.clone(), layout.seen_text(value));
         let mut working_dir = layout.working_dir();
         if let Purpose::Command { environment: own, dir, .. } = &job.purpose {
-            environment.extend(own.iter().map(seen));
+            environment.extend(own.iter().cloned());
             working_dir = dir;
         }
 
@@ -103,7 +103,7 @@ impl View {
         if let Purpose::Node(node) = &job.purpose {
             command.program = self.command_line[0].clone().into();
             command.arguments = self.command_line[1..].iter().map(Into::into).collect();
-            environment.extend(node.environment.iter().map(seen));
+            environment.extend(node.environment.iter().cloned());
         }
 
         Command {

@@ -10,11 +10,13 @@ use testbed::error::{Error, FindingError};
 use testbed::output::run_dir::PAGE;
 use testbed::run::redaction::placeholder;
 use testbed::run::subject::Subject;
+use testbed::run::variables::Variables;
 use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, suite};
 use testbed::spec::system::SHIPPED;
 
 use super::file_checksum;
-use super::flags::value_of;
+use super::flags::{DIRECTORIES, present, value_of};
+use super::values::needs_env;
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };
@@ -173,11 +175,39 @@ impl SavedFinding {
     }
 
     /// Makes some of its flags ready for use: fills in the variables, and looks for the files.
+    /// `stated` has the `--env` flags of the command line.
     ///
     /// # Errors
-    /// If a flag had a secret, a variable is not set, or a file does not exist.
-    pub fn resolve(&self, mut flags: Subject) -> Result<Subject, Error> {
+    /// If a value is missing, or a file does not exist.
+    pub fn resolve(&self, mut flags: Subject, stated: &Variables) -> Result<Subject, Error> {
         self.check_not_withheld(&flags)?;
+
+        // Another value of the same name may be a coincidence, so only the recorded one is taken.
+        let find = |name: &String| {
+            let mut values = stated.get(name).cloned().into_iter().chain(present(name));
+            values.find(|value| self.manifest.accepts(name, value))
+        };
+        let (of_env, others): (Variables, Variables) =
+            flags.env.into_iter().partition(|(name, value)| *value == placeholder(name));
+        flags.env = others;
+
+        let missing = Vec::from_iter(of_env.keys().filter(|name| find(name).is_none()).cloned());
+        if !missing.is_empty() {
+            return Err(needs_env(&missing).of(&self.dir));
+        }
+
+        let mut values = Variables::new();
+        for name in &self.manifest.variables {
+            let is_dir = DIRECTORIES.contains(&&**name);
+            if let Some(value) = if is_dir { value_of(name) } else { find(name) } {
+                values.insert(name.clone(), value);
+            } else if flags.values_mut().any(|value| value.contains(&placeholder(name))) {
+                let users = flags.only(|_, value| value.contains(&placeholder(name))).line(&[]);
+                let name = printable(name).into_owned();
+                let flags = printable(&users).into_owned();
+                return Err(FindingError::Reference { name, flags }.of(&self.dir));
+            }
+        }
 
         let programs = &self.manifest.versions.programs;
         let is_shipped = |name: &String| SHIPPED.iter().any(|(shipped, _)| shipped == name);
@@ -185,16 +215,13 @@ impl SavedFinding {
             .chain(flags.bin.iter().filter(|name| name.contains('/')))
             .chain(flags.arguments.iter().filter(|argument| programs.contains_key(*argument)))
             .chain(&flags.workload)
-            .map(|name| self.with_values(name))
+            .map(|name| with_values(name, &values))
             .collect();
 
-        for value in flags.values_mut() {
-            *value = self.with_values(value);
-            let is_unset = |name: &&String| value.contains(&placeholder(name));
-            if let Some(name) = self.manifest.variables.iter().find(is_unset) {
-                return Err(FindingError::Variable(printable(name).into_owned()).of(&self.dir));
-            }
-        }
+        flags.values_mut().for_each(|text| *text = with_values(text, &values));
+        flags
+            .env
+            .extend(of_env.into_keys().filter_map(|name| find(&name).map(|value| (name, value))));
 
         // The finding's own copy of the system file lacks any fix.
         let own_copy = self.dir.join("system.toml").canonicalize().ok();
@@ -209,7 +236,7 @@ impl SavedFinding {
     fn check_not_withheld(&self, flags: &Subject) -> Result<(), Error> {
         let withheld = &self.manifest.withheld;
         let lacking =
-            flags.only(|value| withheld.iter().any(|name| value.contains(&placeholder(name))));
+            flags.only(|_, value| withheld.iter().any(|name| value.contains(&placeholder(name))));
 
         // The variable of that name supplies a value of `--env`.
         match (Subject { env: [].into(), ..lacking }).line(&[]) {
@@ -217,17 +244,19 @@ impl SavedFinding {
             line => Err(FindingError::Withheld(printable(&line).into_owned()).of(&self.dir)),
         }
     }
+}
 
-    /// A text with the present values of the finding's variables, as far as these are set.
-    fn with_values(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        for name in &self.manifest.variables {
-            if let Some(value) = value_of(name) {
-                text = text.replace(&placeholder(name), &value);
-            }
+/// A text with these values in place of their `${NAME}`.
+fn with_values(text: &str, values: &Variables) -> String {
+    let mut parts = text.split("${");
+    let mut filled = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once('}').and_then(|(name, rest)| Some((values.get(name)?, rest))) {
+            Some((value, rest)) => filled.extend([value, rest]),
+            None => filled.extend(["${", part]),
         }
-        text
     }
+    filled
 }
 
 const CHANGED: &str = "was changed or cut short";

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use testbed::installed;
 use testbed::run::backend::Backend;
 use testbed::run::redaction::Redaction;
-use testbed::run::repeat::hash_of_file;
+use testbed::run::repeat::public_hash_of_file;
 use testbed::run::result::RunResult;
 use testbed::run::subject::normalized;
 use testbed::spec::scenario::Scenario;
@@ -37,19 +37,19 @@ impl Versions {
     ) -> Self {
         let named = scenario.system().named_files();
         let opened = result.inputs.iter().flat_map(|inputs| &inputs.files);
-        let programs = opened
-            .filter(|path| is_program(path))
-            .chain(&named)
-            .filter_map(|path| Some((redaction.text(&normalized(path)), hash_of_file(path)?)));
+        let programs = opened.filter(|path| is_program(path)).chain(&named).filter_map(|path| {
+            Some((redaction.text(&normalized(path)), public_hash_of_file(path)?))
+        });
 
         let server =
             backend.uses_installed_servers().then(|| installed::version(scenario.topology())?.ok());
+        let images = backend.images(scenario).unwrap_or_default().into_iter();
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
             splitbrain: env!("CARGO_PKG_VERSION").to_owned(),
             kernel: [std::env::consts::OS, release.trim(), std::env::consts::ARCH].join(" "),
             server: server.flatten().map(|version| redaction.text(&version)),
-            images: backend.images(scenario).unwrap_or_default(),
+            images: images.map(|(name, digest)| (redaction.text(&name), digest)).collect(),
             programs: programs.collect(),
         }
     }

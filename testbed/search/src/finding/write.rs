@@ -10,6 +10,7 @@ use testbed::cluster::TestStatus;
 
 use super::file_checksum;
 use super::flags::{self, Portable};
+use super::values::fingerprints;
 use super::{
     FORMAT, Finding, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, SavedFinding, Test, Versions,
     checksum, files_in, trust, unfinished,
@@ -219,7 +220,7 @@ impl Draft<'_> {
         finding.what = redaction.text(&finding.what);
         finding.why = Redaction::of_logs(self.original).text(&finding.why);
 
-        let Portable { flags, variables, withheld } = Portable::of(self.original);
+        let Portable { flags, variables, withheld, values } = Portable::of(self.original);
         let (scenario, _, result) = self.recorded();
         let manifest = Manifest {
             format: FORMAT,
@@ -230,6 +231,8 @@ impl Draft<'_> {
             test: self.test(),
             variables,
             withheld,
+            fingerprints: fingerprints(scenario, result, self.backend.is_real_time(), values),
+            has_fingerprints: true,
             versions: Versions::of(self.backend, scenario, result, redaction),
             files,
         };
@@ -249,8 +252,8 @@ fn shown_path(dir: &Path) -> PathBuf {
     dir.strip_prefix(here).unwrap_or(dir.file_name().unwrap_or_default().as_ref()).to_owned()
 }
 
-/// Only what programs have printed loses the values of ordinary variables. The other files are run
-/// or compared again, in another environment.
+/// Only what programs have printed loses the values of variables that no program was given. The
+/// other files are run or compared again, in another environment.
 fn redact(dir: &Path, scenario: &Scenario) -> io::Result<()> {
     let of_logs = Redaction::of_logs(scenario);
     let of_others = Redaction::of(scenario);

@@ -170,10 +170,14 @@ impl FindingTest {
     fn open(host: Host, argument: &str, dir: &Path, flags: &Flags) -> Result<Self, Error> {
         let saved = SavedFinding::open(dir)?;
         let selection = completed(host, argument, &saved, &flags.selection)?;
-        selection.note_other_node();
 
         let wants_original = saved.file_named_by(argument) == ORIGINAL;
-        Ok(Self { wants_original, ..Self::new(host, saved, &selection, flags)? })
+        let test = Self::new(host, saved, &selection, flags)?;
+        selection.note_other_node();
+
+        let Self { saved, selected, .. } = &test;
+        saved.check_values(&saved.scenario(&selected.sut, saved.recorded_file())?)?;
+        Ok(Self { wants_original, ..test })
     }
 
     fn new(
@@ -239,7 +243,7 @@ impl FindingTest {
             stacks::add(backend, scenario, report, result, out);
         }
 
-        let mut case = case::of(&saved, &result);
+        let mut case = case::of(&saved, &regression.scenario, &result);
         let tested = Subject::of(&regression.scenario).line(&[]);
         case.details.extend((!tested.is_empty()).then(|| format!("tested: {tested}")));
 

@@ -3,7 +3,7 @@
 //! A search may not come upon a rare bug again. Without this step, it would pass although the user
 //! has fixed nothing.
 
-use checker::text::{counted, quoted};
+use checker::text::{counted, printable, quoted};
 use search::finding::{self, SavedFinding};
 use search::soak::Config;
 use testbed::error::Error;
@@ -86,6 +86,21 @@ fn retest(saved: SavedFinding, flags: &SoakFlags, config: &Config) -> Result<Opt
     let run_flags =
         run::Flags::of_soak(flags.selection.clone(), flags.out.clone(), flags.jobs, flags.limit);
     findings::retest(saved, &run_flags, &config.out)
+}
+
+/// Checks that the soak of a finding's scenario has the recorded values. Its runs are not compared
+/// with a record, so it would pass because of another value.
+pub(super) fn check_same_values(saved: &SavedFinding, scenario: &Scenario) -> Result<(), Error> {
+    saved.check_values(scenario)?;
+    let names = saved.differences(scenario).names();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Usage(format!(
+        "{} was recorded with another value of {}; give that value, or soak a copy of its scenario",
+        saved.dir.display(),
+        printable(&names.join(", "))
+    )))
 }
 
 /// A `--set` of the finding that the soak lacks. Its scenario keeps the value, so it would test a

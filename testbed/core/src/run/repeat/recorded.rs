@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::{FILE, Fingerprint, Inputs, Observation, difference, hints, observations};
 use crate::cluster::messages::LogLine;
 use crate::date::Date;
-use crate::run::redaction::Redaction;
+use crate::run::redaction::{Redaction, saved_text};
 use crate::run::result::{RunResult, SeedReport};
 use crate::spec::scenario::{Scenario, Transport};
 use crate::units::nanoseconds;
@@ -143,7 +143,7 @@ fn changed_inputs(
     replay: &RunResult,
     redaction: &Redaction,
 ) -> Vec<String> {
-    let table = |text: String| redaction.text(&text).parse::<toml::Table>().ok();
+    let table = |text: String| redaction.toml(&text).parse::<toml::Table>().ok();
     let saved = |path: &Path| user_files::read_text(path).ok().and_then(table);
 
     // It has no effect on the run, and the files of version 0.4 lack it.
@@ -157,8 +157,10 @@ fn changed_inputs(
         changes.push("the scenario or its flags".to_owned());
     }
     for scope in scenario.topology().scopes() {
-        let present = scope.system.text.clone().and_then(table);
-        if saved(&file.with_file_name(scope.saved_name())) != present {
+        // Version 0.5 has saved the values of Compose.
+        let copy = saved(&file.with_file_name(scope.saved_name()));
+        let forms = [saved_text(scope.system), scope.system.text.clone()];
+        if forms.into_iter().all(|form| form.and_then(table) != copy) {
             let of_service = scope.service.map(|service| format!(" of {service}"));
             changes.push(format!("the system file{}", of_service.unwrap_or_default()));
         }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use nix::sys::signal::Signal;
 use root::{Root, Volume, VolumeSource};
 use testbed::cluster::Endpoint;
+use testbed::run::variables::Variables;
 use testbed::spec::system::{ContainerSection, Template};
 
 use super::{DATA, Layout, shared_dir};
 use crate::error::{Error, ImageError};
-use crate::host::environment::Variables;
 use crate::host::files;
 use crate::host::volumes::{Candidate, Place, Volumes};
 use crate::image::{Account, Image, health_check};

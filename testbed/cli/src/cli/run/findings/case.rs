@@ -9,29 +9,37 @@ use search::regression::{FailedRun, TestResult};
 use testbed::error::Error;
 use testbed::judge::{self, Judge, Judgement, Outcome};
 use testbed::output::report::Case;
-use testbed::run::repeat::recorded;
 use testbed::run::result::Symptom;
+use testbed::spec::scenario::Scenario;
 
 const BLIND: &str = "it is not known whether the test that failed has run again; that takes a runner \
                      which lists its tests, or writes a report to $SPLITBRAIN_JUNIT";
 
+const OTHER_VALUES: &str = "give them their recorded values; if a new value is the fix or does not \
+                            matter, add \"NAME\": \"any\" to `fingerprints` in finding.json";
+
 /// The case of a finding whose test has run.
-pub(super) fn of(saved: &SavedFinding, result: &TestResult) -> Case {
+pub(super) fn of(saved: &SavedFinding, scenario: &Scenario, result: &TestResult) -> Case {
     let Manifest { finding, test, .. } = &saved.manifest;
     let rate = test.rate;
     let passes = result.passes;
     let passed = format!("{} passed", counted(passes as usize, "new seed"));
     let judgement = judge::finding(&result.runs, rate.is_strong(passes));
+    let other_values = other_values(saved, scenario, result);
+    let judgement = judgement.doubted_if(other_values.is_some());
 
     let mut lines = Vec::new();
     if let Some(failure) = &result.failure {
         lines.push(failed(failure, &finding.what));
         lines.extend(failure.symptom.why(&failure.report));
         lines.extend(beyond_known(failure));
+        lines.extend(other_values);
+    } else if let Some(which) = other_values {
+        lines.push(format!("nothing failed, but {which}"));
+        lines.push(OTHER_VALUES.to_owned());
     } else if judgement.outcome.is_success() {
         lines.push(format!("the recorded seed no longer fails, and {passed}"));
         lines.push(if result.is_blind { BLIND.to_owned() } else { strength(rate, passes) });
-        lines.extend(other_environment(saved, result));
         lines.extend(judgement.failed_checks.iter().map(|check| format!("known failure: {check}")));
     } else {
         lines.push(format!("nothing failed, but the bug may still be there ({passed})"));
@@ -93,9 +101,11 @@ fn beyond_known(FailedRun { scenario, symptom, report, .. }: &FailedRun) -> Opti
 }
 
 /// Another value of a variable may be the fix, or may only hide the bug. The user knows which.
-fn other_environment(saved: &SavedFinding, result: &TestResult) -> Option<String> {
-    let names = recorded::changed_variables(&saved.dir, result.inputs.as_ref()?).join(", ");
-    (!names.is_empty()).then(|| format!("variables that differ from the recorded run: {names}"))
+fn other_values(saved: &SavedFinding, scenario: &Scenario, result: &TestResult) -> Option<String> {
+    let mut names = saved.differences(scenario).names();
+    names.extend(result.inputs.iter().flat_map(|inputs| saved.changed_by_hints(scenario, inputs)));
+    (!names.is_empty())
+        .then(|| format!("these variables differ from the recorded run: {}", names.join(", ")))
 }
 
 fn strength(rate: Rate, passes: u32) -> String {
