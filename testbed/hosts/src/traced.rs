@@ -94,6 +94,7 @@ use testbed::run::result::stacks::StackRequest;
 use testbed::run::result::{Failure, RunResult};
 use testbed::run::runner::on_new_thread;
 use testbed::run::until::Until;
+use testbed::run::variables;
 use testbed::spec::scenario::{Capability, Part, Scenario};
 use testbed::spec::system::text;
 
@@ -102,7 +103,6 @@ use crate::cluster::phases::Phases;
 use crate::error::{Error, NoVirtualTime};
 use crate::host::Hosts;
 use crate::host::clock::RunClock;
-use crate::host::named::Named;
 use crate::host::progress::Progress;
 use crate::image::Image;
 use crate::real::RealBackend;
@@ -191,7 +191,7 @@ impl Backend for Virtual {
     }
 
     fn given(&self, scenario: &Scenario) -> Option<String> {
-        Some(hash((Named::by(scenario).variables, images(scenario).ok()?)))
+        Some(hash((variables::given(scenario), images(scenario).ok()?)))
     }
 
     fn run(&self, plan: &Plan) -> RunResult {

@@ -78,7 +78,7 @@ pub fn assess(scenario: &Scenario, seed: u64, record: &Record<'_>, facts: &Facts
     report.failures.extend(commands::doubt_skips(scenario, result, facts.usual_skips));
 
     let mut ledger = Ledger::new(scenario, report);
-    ledger.apply(&result.excuses);
+    ledger.apply(&result.excuses); // An excused failure must not decide a verdict.
     verdicts::add(&mut ledger, record, facts);
     traffic::check_contact(scenario, result, &mut ledger.report);
     ledger.apply(&result.excuses);

@@ -1,6 +1,8 @@
 //! Excuses the symptoms that are only the effects of a failure. That failure itself stays, so such
 //! a run never passes.
 
+use std::collections::BTreeSet;
+
 use checker::maelstrom::Promise;
 
 use super::ledger::Ledger;
@@ -10,7 +12,11 @@ use crate::workload::Check;
 
 pub(super) fn excuse(ledger: &mut Ledger<'_>) {
     let scenario = ledger.scenario;
-    let failures = ledger.report.failures.clone();
+
+    // Each fault may have a failure, and those of one name have the same effects.
+    let mut names = BTreeSet::new();
+    let mut failures = ledger.report.failures.clone();
+    failures.retain(|failure| names.insert(failure.name()));
 
     for failure in &failures {
         let reason = format!("it follows from another failure ({})", failure.name());

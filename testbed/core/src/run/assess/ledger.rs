@@ -23,25 +23,42 @@ impl<'a> Ledger<'a> {
 
     /// Sets aside what some excuses cover.
     pub(super) fn apply(&mut self, excuses: &[Excuse]) {
-        for excuse in excuses {
-            let mut covered = self.symptoms();
-            covered.retain(|symptom| symptom.is_covered_by(excuse));
-
-            // The assertions share one verdict, so all are read before any is removed.
-            for symptom in &covered {
-                self.list(excuse, self.evidence(symptom));
-            }
-            for symptom in &covered {
-                self.remove(symptom);
-            }
+        if !excuses.is_empty() {
+            self.set_aside(|symptom| {
+                excuses.iter().find(|one| symptom.is_covered_by(one)).cloned()
+            });
         }
     }
 
     /// Gives an excuse of its own to each symptom that one reason explains.
     pub(super) fn excuse(&mut self, reason: &str, span: Span, explains: impl Fn(&Symptom) -> bool) {
-        let explained = self.symptoms().into_iter().filter(explains);
-        let excuses = Vec::from_iter(explained.map(|symptom| symptom.excuse(span, reason)));
-        self.apply(&excuses);
+        self.set_aside(|symptom| {
+            let excuse = explains(symptom).then(|| symptom.excuse(span, reason));
+            excuse.filter(|excuse| symptom.is_covered_by(excuse))
+        });
+    }
+
+    fn set_aside(&mut self, excuse_of: impl Fn(&Symptom) -> Option<Excuse>) {
+        let mut failures = Vec::new();
+        let mut excused_checks = Vec::new();
+        for symptom in self.symptoms() {
+            let excuse = excuse_of(&symptom);
+            if let Some(excuse) = &excuse {
+                self.list(excuse, self.evidence(&symptom));
+            }
+
+            match (symptom, excuse) {
+                (Symptom::Failed(failure), None) => failures.push(failure),
+                (Symptom::Violated(check, _) | Symptom::Unknown(check), Some(_)) => {
+                    excused_checks.push(check)
+                }
+                (Symptom::Asserted(..), Some(_)) => excused_checks.push(Check::ASSERTIONS),
+                _ => {}
+            }
+        }
+
+        self.report.failures = failures;
+        self.report.verdicts.retain(|(check, _)| !excused_checks.contains(check));
     }
 
     /// Lists a symptom under its excuse.
@@ -72,14 +89,5 @@ impl<'a> Ledger<'a> {
             Symptom::Failed(failure) => failure.reason(),
             _ => symptom.why(&self.report).unwrap_or_default(),
         }
-    }
-
-    fn remove(&mut self, symptom: &Symptom) {
-        let check = match symptom {
-            Symptom::Failed(failure) => return self.report.failures.retain(|one| one != failure),
-            Symptom::Violated(check, _) | Symptom::Unknown(check) => *check,
-            Symptom::Asserted(..) => Check::ASSERTIONS,
-        };
-        self.report.verdicts.retain(|(other, _)| *other != check);
     }
 }
