@@ -9,7 +9,6 @@ mod log;
 mod plume;
 mod record;
 mod time;
-mod unknown;
 
 use std::{
     fs::File,

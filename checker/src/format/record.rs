@@ -1,11 +1,11 @@
 //! The fields of an event as a file has them, and their interpretation.
 
+mod unknown;
+
 use std::str::FromStr;
 
-use super::{
-    time::Times,
-    unknown::{Context, UnknownFields},
-};
+use self::unknown::{Context, UnknownFields};
+use super::time::Times;
 use crate::{
     error::Problem,
     history::{

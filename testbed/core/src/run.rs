@@ -25,6 +25,7 @@ mod elections;
 mod ending;
 pub mod facts;
 mod majority;
+pub mod observer;
 mod progress;
 mod promises;
 mod quiet;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::judge::Judge;
 use crate::plan::{Goal, Plan};
 use crate::run::backend::Backend;
-use crate::run::facts::cache::Observer;
+use crate::run::observer::Observer;
 use crate::run::runner::run_observed;
 use crate::spec::scenario::Scenario;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use testbed::fault_event::{FAILED_OVER, FaultEvent};
 use testbed::plan::{Goal, Plan};
 use testbed::run::backend::Backend;
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::run::result::RunResult;
 use testbed::spec::scenario::{
     DiskFault, End, Fault, FaultKind, MachineFault, PartId, Pick, Scenario, ScenarioFile,

@@ -27,7 +27,7 @@ use testbed::judge::{Judge, Outcome};
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
 use testbed::run::effect::fired;
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::run::result::RunResult;
 use testbed::run::runner::run_observed;
 use testbed::spec::scenario::{Call, CallKind, End, FaultKind, Scenario, Start, Target, Transport};

@@ -1,9 +1,7 @@
 //! What one run cannot show by itself, since it takes further runs or other programs.
 //!
 //! It is gathered here, so that [`assess`](super::assess::assess) can be pure. What further runs
-//! show is the same for all seeds, and is kept in one [`cache`].
-
-pub mod cache;
+//! show is the same for all seeds, and is kept in [one cache](super::observer).
 
 use std::collections::BTreeMap;
 
@@ -12,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backend::Backend;
 use super::commands;
+use super::observer::Observer;
 use super::result::{Failure, Kind, RunResult};
 use crate::installed;
 use crate::plan::Plan;
@@ -81,7 +80,7 @@ impl Facts {
 /// and not the system.
 fn control(backend: &dyn Backend, scenario: &Scenario, seed: u64) -> Option<Failure> {
     let plan = Plan::new(Scenario { faults: Vec::new(), ..scenario.clone() }, seed);
-    let mut failures = cache::Observer::new(backend).run(&plan).failures.into_iter();
+    let mut failures = Observer::new(backend).run(&plan).failures.into_iter();
     failures.find(|failure| matches!(failure.kind, Kind::BadWorkload | Kind::Interrupted))
 }
 

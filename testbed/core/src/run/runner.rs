@@ -12,7 +12,7 @@ use super::assess::{Record, assess};
 use super::backend::Backend;
 use super::cause;
 use super::facts::Facts;
-use super::facts::cache::Observer;
+use super::observer::Observer;
 use super::result::{Cause, Failure, Kind, RunResult, SeedReport};
 use crate::error::Error;
 use crate::plan::Plan;

@@ -16,8 +16,8 @@ impl Resources {
         Self { oom_kills: oom_kills() }
     }
 
-    /// Describes what has run out since. `dir` has the files of the run, and `has_seen_sigkill` says
-    /// whether a host has died of that signal.
+    /// Describes what has run out since. `dir` has the files of the run, and `has_seen_sigkill`
+    /// says whether a host has died of that signal.
     pub(crate) fn shortage(&self, dir: &Path, has_seen_sigkill: bool) -> Option<String> {
         let is_full = rustix::fs::statvfs(dir).is_ok_and(|disk| {
             let has_no_inodes = disk.f_files > 0 && disk.f_favail == 0;

@@ -11,7 +11,7 @@ use checker::text::printable;
 use testbed::cluster::Endpoint;
 use testbed::plan::Plan;
 use testbed::run::cost::CallCounts;
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::run::repeat::Inputs;
 use testbed::run::result::crash::PLACE_LABEL;
 use testbed::run::result::stacks::StackRequest;

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::env;
 use std::path::{Path, PathBuf};
 
+use checker::text::printable;
+use testbed::error::FindingError;
 use testbed::run::redaction::{Redaction, placeholder};
 use testbed::run::subject::Subject;
 use testbed::run::variables::{self, DOT_ENV, Variables};
@@ -145,4 +147,10 @@ fn with_directory(text: &str, name: &str) -> String {
         }
         result + rest
     })
+}
+
+/// The error for values of `--env` that nothing supplies.
+pub(super) fn needs_env(names: &[String]) -> FindingError {
+    let flags = Vec::from_iter(names.iter().map(|name| format!("--env {name}=VALUE")));
+    FindingError::Env(printable(&flags.join(" ")).into_owned())
 }

@@ -15,8 +15,7 @@ use testbed::spec::scenario::{Draws, Scenario, ScenarioFile, SystemUnderTest, su
 use testbed::spec::system::SHIPPED;
 
 use super::file_checksum;
-use super::flags::{DIRECTORIES, present, value_of};
-use super::values::needs_env;
+use super::flags::{DIRECTORIES, needs_env, present, value_of};
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };

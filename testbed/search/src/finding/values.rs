@@ -19,7 +19,7 @@ use testbed::run::variables::{self, DOT_ENV, Variables};
 use testbed::secrets::{self, Piece};
 use testbed::spec::scenario::Scenario;
 
-use super::flags::{DIRECTORIES, value_of};
+use super::flags::{DIRECTORIES, needs_env, value_of};
 use super::{Manifest, SavedFinding};
 
 /// What the user writes in place of a fingerprint if the value does not matter.
@@ -201,12 +201,6 @@ impl SavedFinding {
         });
         names
     }
-}
-
-/// The error for values of `--env` that nothing supplies.
-pub(super) fn needs_env(names: &[String]) -> FindingError {
-    let flags = Vec::from_iter(names.iter().map(|name| format!("--env {name}=VALUE")));
-    FindingError::Env(printable(&flags.join(" ")).into_owned())
 }
 
 /// What may be a recorded value in flags that the user has passed again: a secret, or a whole word.

@@ -26,7 +26,7 @@ use testbed::error::Error;
 use testbed::fault_event::FaultEvent;
 use testbed::judge::{Judge, Outcome};
 use testbed::plan::{Goal, Plan};
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::run::result::{Failure, Kind, RunResult, SeedReport};
 use testbed::run::runner::{check_not_aborted, run_plan};
 use testbed::spec::scenario::{Call, Scenario, Target};

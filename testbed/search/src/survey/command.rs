@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use testbed::plan::Plan;
 use testbed::run::backend::Backend;
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::spec::scenario::{Call, CallKind, Scenario, Target};
 use testbed::spec::system::Source;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use testbed::fault_event::FAILED_OVER;
 use testbed::plan::{Goal, Plan};
 use testbed::run::effect::fired;
-use testbed::run::facts::cache::Observer;
+use testbed::run::observer::Observer;
 use testbed::spec::scenario::{End, Fault, FaultKind, Pick, Scenario, ScheduledFault, Target};
 
 use super::{CALM, Survey};

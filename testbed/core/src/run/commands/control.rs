@@ -19,7 +19,7 @@ use crate::cluster::Upstream;
 use crate::plan::{Goal, Plan};
 use crate::problem::listed;
 use crate::run::backend::Backend;
-use crate::run::facts::cache::Observer;
+use crate::run::observer::Observer;
 use crate::run::result::{Failure, Kind, RunResult};
 use crate::spec::scenario::Scenario;
 use crate::workload::Judged;

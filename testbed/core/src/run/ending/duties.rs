@@ -1,8 +1,8 @@
 //! Which kinds of operations have yet to show that they work again, and at which nodes.
 //!
-//! A follower may refuse writes, so it is usually enough that any node serves a function. But if the
-//! nodes have served it side by side before the first fault, it needs no role, and each must serve
-//! it again. After faults, a node must also meet the [`Standard`] of the calm time.
+//! A follower may refuse writes, so it is usually enough that any node serves a function. But if
+//! the nodes have served it side by side before the first fault, it needs no role, and each must
+//! serve it again. After faults, a node must also meet the [`Standard`] of the calm time.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! Fields that the format does not define. Most only describe an event, but one that stands in for
 //! a defined field, or that tells objects apart, must not be ignored.
 
-use super::{record::Record, time::Time};
+use super::Record;
+use crate::format::time::Time;
 use crate::{error::Problem, history::Label, map::Map, value::Value};
 
 /// The fields that every event has a place for.
