@@ -24,6 +24,7 @@ use rand::rngs::StdRng;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+pub use self::calls::Writes;
 pub use self::command::{QuietRequest, RunningCommand, TestCase, TestStatus};
 pub use self::fault::{Connection, ResolvedFault, Unsupported};
 pub use self::traffic::{Traffic, Upstream};
@@ -151,10 +152,10 @@ pub trait Cluster: Send + Sync {
         Traffic::default()
     }
 
-    /// How often each host has changed its files in a period since the workload began. It is empty
+    /// How the hosts have changed their files in a period since the workload began. It is empty
     /// if the backend cannot tell.
-    fn writes(&self, _period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
-        BTreeMap::new()
+    fn writes(&self, _period: Range<Duration>) -> Writes {
+        Writes::new()
     }
 
     /// Hosts that stopped by themselves, with the reasons.

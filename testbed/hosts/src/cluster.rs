@@ -42,7 +42,7 @@ use rand::rngs::StdRng;
 use testbed::cluster::patience::backoff;
 use testbed::cluster::{
     Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint, Roles,
-    RunningCommand, Traffic, Unsupported,
+    RunningCommand, Traffic, Unsupported, Writes,
 };
 use testbed::problem::listed;
 use testbed::run::result::{Failure, Kind, Symptom};
@@ -490,7 +490,7 @@ impl Cluster for ServerCluster {
         self.hosts.hardware().map(Hardware::traffic).unwrap_or_default()
     }
 
-    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+    fn writes(&self, period: Range<Duration>) -> Writes {
         self.hosts.hardware().map(|hardware| hardware.writes(period)).unwrap_or_default()
     }
 

@@ -63,7 +63,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use testbed::cluster::{
-    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
+    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported, Writes,
 };
 use testbed::run::Aside;
 use testbed::run::result::{self, Failure, Kind, RunResult};
@@ -243,8 +243,8 @@ pub(crate) trait Hardware: Sync {
     /// How the machines have used each other so far.
     fn traffic(&self) -> Traffic;
 
-    /// How often each host has changed its files in a period since the workload began.
-    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize>;
+    /// How the hosts have changed their files in a period since the workload began.
+    fn writes(&self, period: Range<Duration>) -> Writes;
 
     /// Takes the bad ends of the processes of servers that have gone on. Their times count from the
     /// start of the cluster.

@@ -28,7 +28,12 @@ const FOR_KEY: [&str; 7] = ["k", "keyname", "keyid", "register", "reg", "object"
 
 const FOR_VALUE: [&str; 6] = ["v", "val", "values", "result", "output", "ret"];
 
-const FOR_TIME: [&str; 18] = [
+const FOR_TIME: [&str; 23] = [
+    "nanos",
+    "micros",
+    "millis",
+    "monotonic",
+    "now",
     "t",
     "ts",
     "at",
@@ -106,6 +111,7 @@ impl Role {
         };
 
         let is_time = FOR_TIME.contains(&plain)
+            || is_transposed(plain, "time")
             || plain.contains("timestamp")
             || plain.strip_prefix("time").is_some_and(|unit| unit.ends_with('s'))
                 && !plain.starts_with("timeout");
@@ -113,12 +119,21 @@ impl Role {
             (Some(field), _) => Self::Respelled(field),
             (_, Some(field)) => Self::RespelledOptional(field),
             _ if is_time => Self::Time(Time::default()),
-            _ if FOR_KEY.contains(&plain) => Self::Key,
+            _ if FOR_KEY.contains(&plain) || is_transposed(plain, "key") => Self::Key,
             _ if FOR_VALUE.contains(&plain) => Self::Value,
             _ if PLACES.contains(&plain) => Self::Remark,
             _ => Self::Label(Label::new(name, line, LIKE_KEY.contains(&plain))),
         }
     }
+}
+
+/// Whether a name is a field with two neighbouring letters swapped.
+fn is_transposed(name: &str, field: &str) -> bool {
+    (1..field.len()).any(|second| {
+        let mut letters = field.as_bytes().to_vec();
+        letters.swap(second - 1, second);
+        letters == name.as_bytes()
+    })
 }
 
 fn plain(name: &str) -> String {

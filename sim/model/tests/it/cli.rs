@@ -97,7 +97,8 @@ fn result_replaces_only_an_earlier_one() {
     let dir = tempfile::tempdir().unwrap();
     for flag in ["--trace", "--svg", "--scenario"] {
         let file = dir.path().join(flag);
-        let code = || check(&["--fencing", "none", flag, file.to_str().unwrap()]).status.code();
+        let flags = ["--fencing", "none", "--property", "committed-stays", flag];
+        let code = || check(&[&flags[..], &[file.to_str().unwrap()]].concat()).status.code();
         assert_eq!([code(), code()], [Some(1); 2], "{flag}");
 
         fs::write(&file, "mine").unwrap();

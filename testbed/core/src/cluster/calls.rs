@@ -14,6 +14,9 @@ use crate::spec::scenario::{Call, CallKind};
 const CALLS_MAX: usize = 200_000;
 const KINDS_MAX: usize = 1_000;
 
+/// How often each host has made each kind of call on its files.
+pub type Writes = BTreeMap<Endpoint, BTreeMap<Arc<CallKind>, usize>>;
+
 /// The calls of a run. Its size is bounded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,7 +29,7 @@ pub struct Calls {
     /// The shared copy of each kind.
     #[serde(skip)]
     kinds: BTreeMap<CallKind, Arc<CallKind>>,
-    /// The time of each host's last call on a file, also beyond the limit.
+    /// The time of each host's last call on a file beyond the limit.
     #[serde(skip)]
     last_writes: BTreeMap<Endpoint, Duration>,
 }
@@ -72,10 +75,8 @@ impl Calls {
     /// Records a call.
     pub fn push(&mut self, time: Duration, host: Endpoint, seen: SeenCall<'_>) {
         let SeenCall { call, subject, is_resize } = seen;
-        if is_of_file(call) {
-            self.last_writes.insert(host, time);
-        }
         if !self.is_complete() {
+            self.last_writes.extend(is_of_file(call).then_some((host, time)));
             return;
         }
 
@@ -89,20 +90,20 @@ impl Calls {
         self.made.push(CallRecord { time, host, kind: kind.clone(), is_resize });
     }
 
-    /// The number of calls by which each host has changed its files in a period. Beyond the limit,
-    /// only its last one counts.
+    /// The calls by which the hosts have changed their files in a period. Beyond the limit, only
+    /// the last one of each host counts, and has a kind without a pattern.
     #[must_use]
-    pub fn writes(&self, period: &Range<Duration>) -> BTreeMap<Endpoint, usize> {
-        let mut counts = BTreeMap::new();
+    pub fn writes(&self, period: &Range<Duration>) -> Writes {
+        let mut writes = Writes::new();
         for made in self.made.iter().filter(|made| period.contains(&made.time)) {
             if is_of_file(made.kind.call) {
-                *counts.entry(made.host).or_default() += 1;
+                *writes.entry(made.host).or_default().entry(made.kind.clone()).or_default() += 1;
             }
         }
         for (host, _) in self.last_writes.iter().filter(|(_, time)| period.contains(time)) {
-            counts.entry(*host).or_insert(1);
+            writes.entry(*host).or_default().insert(Arc::new(CallKind::of(Call::Write, "")), 1);
         }
-        counts
+        writes
     }
 
     /// Whether no call is left out.

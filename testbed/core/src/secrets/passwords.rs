@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use regex_lite::Regex;
 
 /// The ends of the fields and flags that take a password, without separators.
-const OF_PASSWORDS: &str = "masterauth passphrase passwd password pwd requirepass";
+const OF_PASSWORDS: &str = "masterauth passphrase passwd password pw pwd requirepass";
 /// The same for tokens. These also name harmless settings, whose values are short words.
 const OF_TOKENS: &str = "accesskey accountkey apikey auth authorization cookie credential \
                          credentials masterkey privatekey secret secretkey token";

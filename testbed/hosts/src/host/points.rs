@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::calls::{Calls, SeenCall};
-use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Upstream};
+use testbed::cluster::{Connection, Endpoint, Reached, ResolvedPoint, Upstream, Writes};
 use testbed::spec::scenario::{Call, Holds, Side};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -157,7 +157,7 @@ impl Points {
     }
 
     /// Implements [`Cluster::writes`](testbed::cluster::Cluster::writes).
-    pub(crate) fn writes(&self, period: &Range<Duration>) -> BTreeMap<Endpoint, usize> {
+    pub(crate) fn writes(&self, period: &Range<Duration>) -> Writes {
         self.state.lock().calls.writes(period)
     }
 

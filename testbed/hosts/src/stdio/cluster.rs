@@ -12,7 +12,7 @@ use checker::NodeEvent;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use testbed::cluster::{
-    Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported,
+    Cluster, Endpoint, Reached, ResolvedFault, ResolvedPoint, Roles, Unsupported, Writes,
 };
 use testbed::name::Name;
 use testbed::run::result::{Failure, Kind, RunResult};
@@ -201,7 +201,7 @@ impl Cluster for StdioCluster {
         self.servers.reach(point).await
     }
 
-    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+    fn writes(&self, period: Range<Duration>) -> Writes {
         self.servers.writes(period)
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt as _;
 use testbed::cluster::{
-    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported,
+    Connection, Endpoint, Reached, ResolvedFault, ResolvedPoint, Traffic, Unsupported, Writes,
 };
 use testbed::interrupt;
 use testbed::run::Aside;
@@ -485,7 +485,7 @@ impl Hardware for Machines {
         }
     }
 
-    fn writes(&self, period: Range<Duration>) -> BTreeMap<Endpoint, usize> {
+    fn writes(&self, period: Range<Duration>) -> Writes {
         self.now(); // The programs catch up with the runner.
         self.points.writes(&period)
     }

@@ -73,7 +73,10 @@ pub(crate) struct Input {
     #[arg(short, long)]
     model: Option<ModelName>,
     /// Check transactions at this isolation level [default: strict-serializable]
-    #[arg(long, value_name = "LEVEL", value_parser = LevelParser)]
+    ///
+    /// The levels are those of Elle, such as read-committed, snapshot-isolation and serializable.
+    /// `splitbrain explain checks` lists all.
+    #[arg(long, value_name = "LEVEL", value_parser = LevelParser, hide_possible_values = true)]
     consistency: Option<Consistency>,
     /// Run only this check of registers; may be repeated
     ///

@@ -32,6 +32,9 @@ use crate::workload::Check;
 /// Time for which a system may still be recovering although it serves again, at the usual pace.
 const MARGIN: Duration = Duration::from_secs(10);
 
+/// A host may close its connections this long before its exit is noticed.
+const NOTICED_WITHIN: Duration = Duration::from_millis(250);
+
 /// A time in which a correct process may find something missing that it needs.
 struct Disturbance {
     span: Span,
@@ -49,6 +52,13 @@ pub(super) fn add(ledger: &mut Ledger<'_>, result: &RunResult) {
     let scenario = ledger.scenario;
     let mut disturbances = disturbances(scenario, result);
 
+    // Two hosts must not excuse each other, so an exit that needs an excuse explains only later ones.
+    let needs_excuse = |exit: &Exit| {
+        exit.status == Status::Error && !Symptom::Failed(exit.failure()).is_known(scenario)
+    };
+    let causes = result.exits.iter().filter(|exit| !needs_excuse(exit));
+    disturbances.extend(causes.filter_map(|exit| absence(exit, scenario, result)));
+
     let mut failures = Vec::new();
     for exit in &result.exits {
         let covers =
@@ -59,13 +69,8 @@ pub(super) fn add(ledger: &mut Ledger<'_>, result: &RunResult) {
             None => failures.push(failure(exit)),
         }
 
-        // Until it is back, a host is missing like one that a fault has killed.
-        if exit.sequel != Sequel::ServerWentOn {
-            disturbances.push(Disturbance {
-                span: with_aftermath(exit.time, exit.time, scenario, &result.history),
-                what: format!("the exit of {}", exit.host),
-                absent: Some(exit.host),
-            });
+        if needs_excuse(exit) {
+            disturbances.extend(absence(exit, scenario, result));
         }
     }
 
@@ -100,6 +105,16 @@ fn disturbances(scenario: &Scenario, result: &RunResult) -> Vec<Disturbance> {
         disturbances.push(Disturbance { span, what, absent: None });
     }
     disturbances
+}
+
+/// Until it is back, a host is missing like one that a fault has killed.
+fn absence(exit: &Exit, scenario: &Scenario, result: &RunResult) -> Option<Disturbance> {
+    let from = exit.time.saturating_sub(nanoseconds(NOTICED_WITHIN));
+    (exit.sequel != Sequel::ServerWentOn).then(|| Disturbance {
+        span: with_aftermath(from, exit.time, scenario, &result.history),
+        what: format!("the exit of {}", exit.host),
+        absent: Some(exit.host),
+    })
 }
 
 /// Extends a time until the system has served again, and by the margin.

@@ -56,6 +56,10 @@ struct Attempts {
 }
 
 impl Attempts {
+    fn replies_needed(&self) -> usize {
+        standard::series(self.relapses + self.passes_needed() - PASSES_MIN)
+    }
+
     fn passes_needed(&self) -> usize {
         // The first attempt often only finds a dead connection.
         PASSES_MAX.min(PASSES_MIN + (self.failed - self.excusable).saturating_sub(1))
@@ -222,8 +226,7 @@ impl Commands<'_> {
             passes += 1;
             let traffic = self.cluster.traffic();
             let replies = traffic.replies_to_clients(&before) as usize;
-            let has_enough =
-                replies == 0 || replies.max(passes) >= standard::series(attempts.relapses);
+            let has_enough = replies == 0 || replies.max(passes) >= attempts.replies_needed();
             if has_enough
                 && passes >= attempts.passes_needed().max(traffic.partly_used_replicas(&before))
             {

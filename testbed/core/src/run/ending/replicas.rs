@@ -2,19 +2,20 @@
 //!
 //! A read proves little about a follower, which may pass it on, or may not serve clients at all.
 //! But if all members of a shard have written the data to their disks before the faults, each must
-//! write again while the others do.
+//! write the same files again while the others do.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use checker::History;
 
 use super::{FinalPhase, RETRY_AFTER};
-use crate::cluster::Endpoint;
+use crate::cluster::{Endpoint, Writes};
 use crate::fault_event::FaultPeriods;
 use crate::problem::listed;
 use crate::run::result::Failure;
 use crate::run::statistics::only_reads;
+use crate::spec::scenario::CallKind;
 
 /// A replica writes at least once for this many changes. Some group their writes, but a node that
 /// writes less, such as a witness, may rightly be silent for long.
@@ -25,6 +26,31 @@ const WRITES_MIN: usize = 3;
 
 /// Number of operations of each session between two looks, so that all nodes get keys.
 const OPERATIONS_PER_ROUND: usize = 10;
+
+/// The members of a shard, and how they have stored its data before the first fault.
+struct Shard {
+    members: Vec<Endpoint>,
+    /// The kinds of calls that every member has made regularly.
+    usual: Vec<Arc<CallKind>>,
+    /// All calls of that time.
+    calm: Writes,
+}
+
+impl Shard {
+    /// Whether a member has left out a usual call that another one has made. One with a new kind
+    /// of call may only have given its files other names.
+    fn is_silent(&self, member: Endpoint, writes: &Writes) -> bool {
+        let has = |writes: &Writes, host, kind| {
+            writes.get(&host).is_some_and(|own| own.contains_key(kind))
+        };
+        let is_missed = |kind| {
+            !has(writes, member, kind) && self.members.iter().any(|other| has(writes, *other, kind))
+        };
+
+        let mut own = writes.get(&member).into_iter().flat_map(|own| own.keys());
+        own.all(|kind| has(&self.calm, member, kind)) && self.usual.iter().any(is_missed)
+    }
+}
 
 impl FinalPhase<'_> {
     /// Goes on changing data until each replica has written since some time, or patience ends.
@@ -48,8 +74,8 @@ impl FinalPhase<'_> {
             if is_last_round {
                 let what = format!(
                     "{} has not taken part again within recovery_timeout after the last fault: it \
-                     has stored the data before the faults, but has written nothing since, while \
-                     other nodes have",
+                     has stored the data before the faults, but not since, while other nodes \
+                     have",
                     listed(&silent)
                 );
                 return Some(self.stuck_node(what));
@@ -58,8 +84,8 @@ impl FinalPhase<'_> {
         }
     }
 
-    /// The members of each shard, if all of them have stored the data before the first fault.
-    fn replicas(&self) -> Vec<Vec<Endpoint>> {
+    /// The shards whose members have all stored the data before the first fault.
+    fn replicas(&self) -> Vec<Shard> {
         let scenario = &self.plan.scenario;
         let scope = scenario.topology().scope();
         let faults = self.record.with_events(FaultPeriods::of);
@@ -69,7 +95,7 @@ impl FinalPhase<'_> {
 
         // With events, the checks compare the logs of the nodes. Without fixed shards, nothing
         // says which nodes should hold the data.
-        let mut shards = scope.fixed_shards();
+        let shards = scope.fixed_shards();
         let applies = scenario.workload.kind.has_final_reads()
             && scenario.variant().events.is_none()
             && !scenario.variant().has_moving_shards()
@@ -93,24 +119,32 @@ impl FinalPhase<'_> {
         let least = WRITES_MIN.max(changes.len() / shards.len() / CHANGES_PER_WRITE_MAX);
 
         let serving = scope.serving();
-        for members in &mut shards {
+        let shard = |mut members: Vec<Endpoint>| {
             members.retain(|member| serving.contains(member));
-        }
-        shards.retain(|members| members.iter().all(|member| writes.get(member) >= Some(&least)));
-        shards
+            let is_usual = |kind: &&Arc<CallKind>| {
+                members
+                    .iter()
+                    .all(|one| writes.get(one).and_then(|own| own.get(*kind)) >= Some(&least))
+            };
+            let usual = writes.get(members.first()?)?.keys().filter(is_usual).cloned().collect();
+            Some(Shard { members, usual, calm: writes.clone() })
+        };
+        shards.into_iter().filter_map(shard).filter(|shard| shard.members.len() > 1).collect()
     }
 
-    /// The replicas that have written nothing since some time, although another one of their shard
+    /// The replicas that have stored nothing since some time, although another one of their shard
     /// has. `None` if there are none.
-    fn silent(&self, shards: &[Vec<Endpoint>], since: Duration) -> Option<Vec<Endpoint>> {
+    fn silent(&self, shards: &[Shard], since: Duration) -> Option<Vec<Endpoint>> {
         if shards.is_empty() {
             return None;
         }
 
-        let writes: BTreeMap<_, _> = self.cluster.writes(since..Duration::MAX);
-        let active = shards.iter().filter(|shard| shard.iter().any(|one| writes.contains_key(one)));
-        let mut silent = Vec::from_iter(active.flatten().copied());
-        silent.retain(|member| !writes.contains_key(member) && self.is_intact(member.number()));
+        let writes = self.cluster.writes(since..Duration::MAX);
+        let mut silent = Vec::new();
+        for shard in shards {
+            let intact = shard.members.iter().filter(|member| self.is_intact(member.number()));
+            silent.extend(intact.filter(|member| shard.is_silent(**member, &writes)));
+        }
         (!silent.is_empty()).then_some(silent)
     }
 }

@@ -12,6 +12,9 @@ use crate::secrets::LENGTH_MIN;
 /// The characters with which an escape begins.
 const ESCAPES: [char; 6] = ['\\', '%', '&', '+', '\'', '"'];
 
+/// The usual lengths of a line of Base64.
+const BASE64_WIDTHS: [usize; 2] = [76, 64];
+
 /// The number of bytes with which a text begins to spell a value. A message may quote only the
 /// start of a long line, so a start of the value before `…` counts, too.
 pub(super) fn length(value: &str, text: &str) -> Option<usize> {
@@ -112,14 +115,20 @@ fn spellings(sign: char, text: &str) -> Vec<usize> {
 }
 
 /// What the Base64 of a text has if that text contains a value, for each of its three alignments.
-pub(super) fn in_base64(value: &str) -> [String; 3] {
-    [0, 1, 2].map(|offset: usize| {
+pub(super) fn in_base64(value: &str) -> Vec<String> {
+    let whole = [0, 1, 2].map(|offset: usize| {
         let bytes = [&[0; 2][..offset], value.as_bytes()].concat();
 
         // The letters at both ends also depend on the neighbours of the value.
         let letters = (offset * 8).div_ceil(6)..bytes.len() * 8 / 6;
         BASE64_STANDARD_NO_PAD.encode(&bytes)[letters].to_owned()
-    })
+    });
+
+    // `base64` and OpenSSL wrap their output.
+    let wrapped = BASE64_WIDTHS.into_iter().filter(|width| whole[0].len() > *width);
+    let lines = wrapped.flat_map(|width| whole[0].as_bytes().chunks(width));
+    let lines = lines.filter(|line| line.len() >= 2 * LENGTH_MIN).map(String::from_utf8_lossy);
+    whole.iter().cloned().chain(lines.map(String::from)).collect()
 }
 
 #[cfg(test)]
