@@ -333,7 +333,7 @@ pub enum FindingError {
     Newer(u64),
     /// It was recorded with these variables, which are not set.
     #[error(
-        "this finding needs {0}, whose value it does not record; export it or put it in .env, or \
+        "this finding needs {0}, whose value it does not record; set it in the same place, or \
          if it no longer matters, change its fingerprint in finding.json to \"any\""
     )]
     Variable(String),

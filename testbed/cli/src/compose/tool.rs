@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 use testbed::notice;
 use testbed::run::redaction::masked;
-use testbed::run::variables::Variables;
+use testbed::run::variables::{DOT_ENV, Variables};
 
 use super::project::Project;
 use super::{ComposeError, EXTENSION};
@@ -70,24 +70,13 @@ impl<'a> Compose<'a> {
         &self,
         names: &BTreeSet<String>,
     ) -> Result<(Project, Variables), ComposeError> {
-        let addition = json!({ "services": { PROBE: { "image": PROBE, "environment": names } } });
-        let mut probe = NamedTempFile::with_suffix(".yaml").map_err(ComposeError::NoProbe)?;
-        write!(probe, "{addition}").map_err(ComposeError::NoProbe)?;
-
-        let printed = self.run(Some(probe.path()), &["config"])?;
-        let invalid = |error: serde_norway::Error| ComposeError::Invalid(error.to_string());
+        let printed = self.run(None, &["config"])?;
         let mut config: Value = serde_norway::from_str(&printed).map_err(invalid)?;
         let as_text: Environments = serde_norway::from_str(&printed).map_err(invalid)?;
         for (name, service) in as_text.services {
             config["services"][name]["environment"] = json!(service.environment);
         }
         let mut config = unescaped(config);
-
-        let services = config.get_mut("services").and_then(Value::as_object_mut);
-        let probed = services.and_then(|all| all.shift_remove(PROBE)).unwrap_or_default();
-        let values = probed["environment"].as_object().into_iter().flatten();
-        let values =
-            values.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.into())));
 
         // Version 1 leaves out the extensions at the top.
         if let Some(fields) =
@@ -96,7 +85,29 @@ impl<'a> Compose<'a> {
             let written: Value = serde_norway::from_str(&self.text).unwrap_or_default();
             fields.extend(written.get(EXTENSION).map(|own| (EXTENSION.to_owned(), own.clone())));
         }
-        Ok((Project::new(config, self.file.parent().unwrap_or(self.file))?, values.collect()))
+        Ok((Project::new(config, self.file.parent().unwrap_or(self.file))?, self.values(names)?))
+    }
+
+    /// Asks Compose for the values of some variables. That is a call of its own, since version 1
+    /// drops the extensions of a service when it merges two files.
+    fn values(&self, names: &BTreeSet<String>) -> Result<Variables, ComposeError> {
+        // Without a `.env`, Compose has only our environment.
+        let is_set = |name: &String| Some((name.clone(), std::env::var(name).ok()?));
+        if !self.file.with_file_name(DOT_ENV).exists() && !Path::new(DOT_ENV).exists() {
+            return Ok(names.iter().filter_map(is_set).collect());
+        }
+
+        let addition = json!({ "services": { PROBE: { "image": PROBE, "environment": names } } });
+        let mut probe = NamedTempFile::with_suffix(".yaml").map_err(ComposeError::NoProbe)?;
+        write!(probe, "{addition}").map_err(ComposeError::NoProbe)?;
+
+        let printed = self.run(Some(probe.path()), &["config"])?;
+        let mut all: Environments = serde_norway::from_str(&printed).map_err(invalid)?;
+        let values = all.services.remove(PROBE).and_then(|probe| probe.environment);
+        let unescaped = |(name, value): (String, Option<String>)| {
+            Some((name, unescaped(json!(value?)).as_str()?.to_owned()))
+        };
+        Ok(values.into_iter().flatten().filter_map(unescaped).collect())
     }
 
     /// Builds the images that have a `build`, so that a run tests the present code.
@@ -160,4 +171,8 @@ fn unescaped(value: Value) -> Value {
         }
         other => other,
     }
+}
+
+fn invalid(error: serde_norway::Error) -> ComposeError {
+    ComposeError::Invalid(error.to_string())
 }

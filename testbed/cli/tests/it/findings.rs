@@ -52,6 +52,12 @@ fn checkout_with_finding() -> Site {
 
     let second = Site::new();
     shell(&second, &format!("mkdir tests; cp -r {dir}/all/found/* tests/bug; chmod -R a+w tests"));
+
+    // The bug does not depend on the login, which this checkout lacks.
+    shell(
+        &second,
+        r#"sed -i 's/\("SERVICE_LOGIN": "\)[0-9a-f:]*"/\1any"/' tests/bug/finding.json"#,
+    );
     second
 }
 

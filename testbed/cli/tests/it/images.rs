@@ -235,7 +235,7 @@ services:
     site.write("test.sh", "grep fine < /dev/tcp/localhost/18080");
     site.line("shrink no-faults -s compose.yaml --seed 1 --out bug -- bash test.sh").assert(0, &[]);
     site.shell("grep -r -e made-up -e 12e45 bug || grep q7 bug/*.toml bug/*.json").assert(1, &[]);
-    site.line("replay bug").fails(&["exit_code"], &["has the same operations"]);
+    site.line("replay bug").assert(1, &["seed 1: exit_code", "has the same operations"]);
 
     dot_env("fine");
     site.line("run bug --runs 1").assert(3, &["recorded run: MODE"]);

@@ -190,9 +190,10 @@ impl Found {
         }
     }
 
-    /// `user:password`, unless that is a user and a group, or a URL.
+    /// `user:password`, unless that is a user and a group, a URL, or a script for `sed -u`.
     fn login(&mut self, flag: &str, text: &str) {
         if let Some((user, password)) = text.split_once(':')
+            && user.chars().all(|sign| sign.is_alphanumeric() || "._-+@\\${}".contains(sign))
             && user.parse::<u32>().is_err()
             && user != password
             && !password.starts_with("//")

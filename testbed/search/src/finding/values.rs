@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::hash::{BuildHasher as _, RandomState};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use argon2::Argon2;
@@ -65,7 +65,7 @@ pub(super) fn fingerprints(
     for file in dot_env_files(scenario) {
         let is_read = |inputs: &Inputs| inputs.files.iter().any(|opened| *opened == file);
         if result.inputs.as_ref().is_some_and(is_read) {
-            values.extend(variables::of_file(&file));
+            values.extend(of_dot_env(&file));
         }
     }
     values.extend(in_flags);
@@ -77,6 +77,13 @@ pub(super) fn fingerprints(
 fn given(scenario: &Scenario, is_real_time: bool) -> Variables {
     let of_command = is_real_time.then(|| variables::named_by_command(scenario));
     of_command.into_iter().flatten().chain(variables::given(scenario)).collect()
+}
+
+/// The values of a `.env` that a program reads by itself. Their names say so, since the file cannot
+/// stand in for a variable of the environment.
+fn of_dot_env(file: &Path) -> Vec<(String, String)> {
+    let values = variables::of_file(file).into_iter();
+    values.map(|(name, value)| (format!("{name} in {DOT_ENV}"), value)).collect()
 }
 
 fn dot_env_files(scenario: &Scenario) -> Vec<PathBuf> {
@@ -131,7 +138,7 @@ impl SavedFinding {
         let given = given(scenario, manifest.real_time.is_some());
         let mut flags = Subject::of(scenario);
         let files = dot_env_files(scenario);
-        let of_files = Variables::from_iter(files.iter().flat_map(|file| variables::of_file(file)));
+        let of_files = Variables::from_iter(files.iter().flat_map(|file| of_dot_env(file)));
 
         for name in recorded.keys().filter(|name| !manifest.ignores(name)) {
             let accepts = |value: &String| manifest.accepts(name, value);

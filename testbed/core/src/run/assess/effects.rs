@@ -18,6 +18,11 @@ pub(super) fn excuse(ledger: &mut Ledger<'_>) {
     let mut failures = ledger.report.failures.clone();
     failures.retain(|failure| names.insert(failure.name()));
 
+    // The failures of a command are the violation of this check, in more detail.
+    if failures.iter().any(Failure::is_of_command) {
+        ledger.report.verdicts.retain(|(check, _)| *check != Check::EXIT_CODE);
+    }
+
     for failure in &failures {
         let reason = format!("it follows from another failure ({})", failure.name());
         ledger.excuse(&reason, Span::ALL, |symptom| is_effect(symptom, failure, scenario));
