@@ -83,8 +83,13 @@ fn a_bad_file_is_refused_with_file_and_line() {
     )));
     assert_eq!(message.lines().count(), 1, "{message}");
 
-    let (_dir, path) = file("\u{0}\u{1} no toml");
+    let (_dir, path) = file("\u{1} no toml");
     assert!(refusal(&["replay", &path, "--seed", "1"]).starts_with(&format!("error: {path}:1: ")));
+
+    let (_dir, path) = file("\u{0}\u{1} no toml");
+    let message = refusal(&["replay", &path, "--seed", "1"]);
+    let start = format!("error: cannot read {path}: line 1 is not UTF-8 text");
+    assert!(message.starts_with(&start), "{message}");
 }
 
 #[test]

@@ -52,7 +52,8 @@ pub(super) fn add(ledger: &mut Ledger<'_>, result: &RunResult) {
     let scenario = ledger.scenario;
     let mut disturbances = disturbances(scenario, result);
 
-    // Two hosts must not excuse each other, so an exit that needs an excuse explains only later ones.
+    // Two hosts must not excuse each other, so an exit that needs an excuse explains only later
+    // ones.
     let needs_excuse = |exit: &Exit| {
         exit.status == Status::Error && !Symptom::Failed(exit.failure()).is_known(scenario)
     };
