@@ -17,9 +17,9 @@ use crate::run::result::Failure;
 use crate::run::statistics::only_reads;
 use crate::spec::scenario::CallKind;
 
-/// A replica writes at least once for this many changes. Some group their writes, but a node that
-/// writes less, such as a witness, may rightly be silent for long.
-const CHANGES_PER_WRITE_MAX: usize = 10;
+/// A replica makes each of its usual calls at least once for this many changes. Some group their
+/// writes, but a node that writes less, such as a witness, may rightly be silent for long.
+const CHANGES_PER_WRITE_MAX: usize = 20;
 
 /// Fewer writes of a node, or changes of the data, do not show that the two go together.
 const WRITES_MIN: usize = 3;
