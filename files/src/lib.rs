@@ -12,4 +12,4 @@ mod output;
 mod text;
 
 pub use self::output::{Draft, check_replaceable, check_writable, is_stream, replace};
-pub use self::text::{decode, read_text};
+pub use self::text::{decode, decode_lossy, read_text};

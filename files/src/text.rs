@@ -25,7 +25,18 @@ pub fn decode(bytes: &[u8]) -> io::Result<String> {
         let why = format!("line {} is not {} text; save it as UTF-8", line + 1, encoding.name());
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
-    Ok(text.trim_end_matches('\r').replace("\r\n", "\n"))
+    Ok(with_unix_line_endings(&text))
+}
+
+/// The same for a file of which as much as possible must be read. What is not in that encoding
+/// becomes U+FFFD.
+#[must_use]
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    with_unix_line_endings(&encoding_rs::UTF_8.decode(bytes).0)
+}
+
+fn with_unix_line_endings(text: &str) -> String {
+    text.trim_end_matches('\r').replace("\r\n", "\n")
 }
 
 #[cfg(test)]
@@ -40,6 +51,7 @@ mod tests {
 
         for bytes in [marked.as_bytes(), &little_endian, &big_endian] {
             assert_eq!(decode(bytes).unwrap(), "run = '''\ncafé\n'''\n");
+            assert_eq!(decode_lossy(bytes), decode(bytes).unwrap());
         }
     }
 

@@ -149,8 +149,7 @@ fn check_out(flags: &Flags, students: &[PathBuf]) -> anyhow::Result<()> {
 
     let table = flags.out.join(TABLE);
     let is_own = |start: &[u8]| {
-        let start = String::from_utf8_lossy(start);
-        start.trim_start_matches('\u{feff}').starts_with(&format!("student,{},", flags.name))
+        user_files::decode_lossy(start).starts_with(&format!("student,{},", flags.name))
     };
     user_files::check_replaceable(&table, "the scores of this lab or stage", is_own)
         .map_err(|error| anyhow!("{error}; {ADVICE}"))?;

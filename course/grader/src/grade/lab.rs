@@ -165,7 +165,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
     ensure!(bytes.len() as u64 <= FILE_MAX, "the file {} is larger than 1 MiB", name_of(path));
 
     // A comment in another encoding must not cost the points.
-    Ok(user_files::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy_owned(bytes)))
+    Ok(user_files::decode_lossy(&bytes))
 }
 
 /// Grafts in a child process, since deeply nested code can overflow the parser's stack.

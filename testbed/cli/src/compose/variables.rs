@@ -4,7 +4,6 @@
 //! for their names and their literal values, and Compose itself is asked for the rest.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_norway::Value;
@@ -37,7 +36,7 @@ impl Written {
     /// Compose reports a file that is missing or invalid.
     fn add_file(&mut self, file: &Path) {
         if self.files.insert(real_path(file))
-            && let Ok(text) = fs::read_to_string(file)
+            && let Ok(text) = user_files::read_text(file)
             && let Ok(value) = serde_norway::from_str(&text)
         {
             self.add(file, "", &value);

@@ -101,6 +101,33 @@ fn assert_holds_under_random_faults(system: &str, runs: u32) {
     site().line(&line).assert(0, &[]);
 }
 
+/// Regression: `WAIT` does not cover a command that changes nothing, so the second delete was
+/// acknowledged although no replica had the first.
+#[test]
+#[ignore = "long, needs servers"]
+fn redis_acknowledges_no_delete_that_only_the_primary_has() {
+    let scenario = "
+        name = 'x'
+        fault = [{ at = '1s', partition.isolate = 'leader', for = '900ms' }]
+        [workload]
+        kind = 'register'
+        duration = '3s'
+        clients = 3
+        deadline = '400ms'
+        script = [
+            { at = '500ms', client = 0, set = 'k0' },
+            { at = '1100ms', client = 1, delete = 'k0' },
+            { at = '1200ms', client = 2, delete = 'k0' },
+        ]";
+    let _alone = alone();
+    let site = Site::new();
+    site.write("x.toml", scenario);
+    site.line("run x.toml --system redis:wait --seed 1 --keep all").assert(0, &[]);
+
+    let outcomes = "grep -h delete runs/*/*/1/history.jsonl | grep -v invoke | grep -c info";
+    site.shell(&format!("test $({outcomes}) = 2")).assert(0, &[]);
+}
+
 /// The checks of our store compare the events of the nodes with the operations of the clients.
 #[test]
 #[ignore = "long, needs servers"]

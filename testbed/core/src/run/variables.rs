@@ -156,7 +156,7 @@ pub fn of_file(path: &Path) -> Variables {
         is_name.then(|| (name.to_owned(), value.to_owned()))
     };
     let bytes = fs::read(path).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).trim_prefix('\u{feff}').lines().filter_map(variable).collect()
+    user_files::decode_lossy(&bytes).lines().filter_map(variable).collect()
 }
 
 /// The words of some texts that may be paths.

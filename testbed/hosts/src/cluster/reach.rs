@@ -76,10 +76,13 @@ impl Missed {
             }
 
             let is_blind = disks.is_none() && hosts.root_of(host).is_none();
-            (is_blind && !layout.has_data(host)).then(|| Failure::new(Kind::OutOfReach, format!(
+            (is_blind && !layout.has_data(host)).then(|| {
+                let what = format!(
                     "{host} has nothing on its disk, and this backend cannot see whether it keeps \
                      data elsewhere; run it in virtual time"
-                )))
+                );
+                Failure::new(Kind::OutOfReach, what)
+            })
         })
     }
 

@@ -90,8 +90,8 @@ impl ServerCluster {
             _ => Failure::new(
                 Kind::StartInterrupted,
                 format!(
-                    "the cluster was not set up after a crash in its start-up; check that `bootstrap` \
-                 and the client can start over: {error}"
+                    "the cluster was not set up after a crash in its start-up; check that \
+                     `bootstrap` and the client can start over: {error}"
                 ),
             ),
         }

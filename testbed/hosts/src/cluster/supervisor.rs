@@ -148,12 +148,19 @@ impl ServerCluster {
     pub(super) async fn wait_until_stable(&self, wait: &Wait<'_>) -> Result<(), Failure> {
         let is_unknown =
             |(host, how): &(Endpoint, String)| !self.is_known_exit_of_service(*host, how);
+        let watched_until = Instant::now() + STABLE_AFTER;
         while let Some((node, why)) = self.unstable().await.into_iter().find(is_unknown) {
             if wait.is_over() {
                 let why = why + "\nit fails after each restart";
                 return Err(Failure::stopped(node, why));
             }
-            wait.pause(POLL_INTERVAL).await;
+
+            // To watch one restart takes this long anyway, so it does not make the system late.
+            if Instant::now() < watched_until {
+                sleep(POLL_INTERVAL).await;
+            } else {
+                wait.pause(POLL_INTERVAL).await;
+            }
         }
         Ok(())
     }

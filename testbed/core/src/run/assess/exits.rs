@@ -10,7 +10,7 @@
 //!                   excused  excused               excused     excused     fails
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use checker::maelstrom::Promise;
@@ -77,7 +77,8 @@ pub(super) fn add(ledger: &mut Ledger<'_>, result: &RunResult) {
 
     // A crash explains other failures, so it comes first. One that has ended the run says more.
     let place = ledger.report.failures.iter().take_while(|one| one.crash().is_some()).count();
-    let is_new = |new: &Failure| !ledger.report.failures.iter().any(|old| is_alike(old, new));
+    let known = BTreeSet::from_iter(ledger.report.failures.iter().map(identity));
+    let is_new = |new: &Failure| !known.contains(&identity(new));
     let failures = Vec::from_iter(distinct(failures).filter(is_new));
     ledger.report.failures.splice(place..place, failures);
 
@@ -191,8 +192,7 @@ fn failure(exit: &Exit) -> Failure {
 fn distinct(failures: Vec<Failure>) -> impl Iterator<Item = Failure> {
     let mut groups: BTreeMap<_, (usize, Failure, usize)> = BTreeMap::new();
     for (order, failure) in failures.into_iter().enumerate() {
-        let (.., count) =
-            groups.entry((failure.host, failure.name())).or_insert((order, failure, 0));
+        let (.., count) = groups.entry(identity(&failure)).or_insert((order, failure, 0));
         *count += 1;
     }
 
@@ -206,8 +206,9 @@ fn distinct(failures: Vec<Failure>) -> impl Iterator<Item = Failure> {
     })
 }
 
-fn is_alike(one: &Failure, other: &Failure) -> bool {
-    one.host == other.host && one.name() == other.name()
+/// What failures that are alike have in common.
+fn identity(failure: &Failure) -> (Option<Endpoint>, String) {
+    (failure.host, failure.name())
 }
 
 /// If a known crash has taken a service away for good, the system may be unable to go on. That

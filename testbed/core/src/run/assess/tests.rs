@@ -15,7 +15,7 @@ use crate::name::Name;
 use crate::run::cost::CallCounts;
 use crate::run::result::{Excuse, Span, Symptom};
 use crate::seed::stream;
-use crate::spec::scenario::SystemUnderTest;
+use crate::spec::scenario::{Change, SystemUnderTest};
 use crate::spec::system::System;
 
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/records");
@@ -192,6 +192,9 @@ fn report_has_the_counts_of_its_record() {
     let text = "name = 'x'\nfault = [{ at = '1s', power_loss = 'all', for = '1s' }]";
     scenario = sut.parse("x", "x.toml", text).unwrap().scenario;
     assert!(row.assess(&scenario).cuts_power && !report.cuts_power);
+
+    scenario.faults[0].change = Some(Change::Upgrade);
+    assert!(row.assess(&scenario).upgrades && !report.upgrades);
 }
 
 #[test]

@@ -33,7 +33,7 @@ struct Shard {
     /// The kinds of calls that every member has made regularly.
     usual: Vec<Arc<CallKind>>,
     /// All calls of that time.
-    calm: Writes,
+    calm: Arc<Writes>,
 }
 
 impl Shard {
@@ -115,7 +115,7 @@ impl FinalPhase<'_> {
         };
         let period =
             Duration::from_nanos(first.invocation().time)..Duration::from_nanos(calm_until);
-        let writes = self.cluster.writes(period);
+        let writes = Arc::new(self.cluster.writes(period));
         let least = WRITES_MIN.max(changes.len() / shards.len() / CHANGES_PER_WRITE_MAX);
 
         let serving = scope.serving();
