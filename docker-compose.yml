@@ -55,9 +55,8 @@ services:
       timeout: 5s
       retries: 15
 
-  # Each node uses the same gRPC port inside and outside its container, so a client on the host can
-  # follow redirects if /etc/hosts has the line `127.0.0.1 n1 n2 n3 n4 n5 n6`. HTTP does not need
-  # this, because any node serves any key.
+  # The names n1 to n9 are unknown on the host. A client there uses any one port, and that node
+  # forwards its requests.
   n1:
     <<: *node
     # This builds the image of all nodes. Compose would start a build for each service that has one.

@@ -4,6 +4,7 @@
 #
 #   base        Debian bookworm with what `kv` needs (the Dockerfile's RUNTIME_IMAGE)
 #   zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
+#   etcd        the same with etcd, for compose.etcd.yml; only on request
 #   kv          the Dockerfile's stage `prebuilt`
 #   rust        base with this machine's Rust (the Dockerfile's BUILD_IMAGE); only on request
 #
@@ -14,7 +15,7 @@ set -euo pipefail
 
 readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
 readonly PREFIX=localhost/splitbrain
-readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper KV=$PREFIX/kv RUST=$PREFIX/rust
+readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper ETCD=$PREFIX/etcd KV=$PREFIX/kv RUST=$PREFIX/rust
 readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features jemalloc,rocksdb'
 
 usage() {
@@ -22,8 +23,8 @@ usage() {
 Usage: docker/offline-images.sh [OPTION...]
 
   --binary PATH   use this kv binary, which may be a debug build [default: target/release/kv]
-  --only IMAGE    build only this image: base, zookeeper, kv or rust; may be repeated
-                  [default: all but rust]
+  --only IMAGE    build only this image: base, zookeeper, etcd, kv or rust; may be repeated
+                  [default: all but etcd and rust]
   --force         rebuild images that already exist
   --mirror URL    use this Debian mirror [default: the one in this machine's apt sources]
   --help          print this help
@@ -65,8 +66,8 @@ while (($# > 0)); do
     shift
 done
 for name in "${only[@]}"; do
-    [[ $name =~ ^(base|zookeeper|kv|rust)$ ]] ||
-        fail "--only takes base, zookeeper, kv or rust, and not \`$name\`"
+    [[ $name =~ ^(base|zookeeper|etcd|kv|rust)$ ]] ||
+        fail "--only takes base, zookeeper, etcd, kv or rust, and not \`$name\`"
 done
 ((${#only[@]} > 0)) || only=(base zookeeper kv)
 
@@ -191,6 +192,15 @@ make_zookeeper() {
     say "$ZOOKEEPER is ready"
 }
 
+make_etcd() {
+    local root=$work/etcd
+    say "$ETCD: adding etcd to $BASE"
+    export_base "$root"
+    add_packages "$root" etcd-server etcd-client
+    import "$root" "$ETCD"
+    say "$ETCD is ready"
+}
+
 make_rust() {
     local root=$work/rust
     say "$RUST: adding $(rustc --version) and a C compiler to $BASE"
@@ -245,7 +255,8 @@ fi
 if is_to_make rust "$RUST"; then
     command -v rustc >/dev/null || fail "there is no rustc; add its directory to PATH"
 fi
-if is_to_make base "$BASE" || is_to_make zookeeper "$ZOOKEEPER" || is_to_make rust "$RUST"; then
+if is_to_make base "$BASE" || is_to_make zookeeper "$ZOOKEEPER" || is_to_make etcd "$ETCD" ||
+    is_to_make rust "$RUST"; then
     command -v debootstrap >/dev/null || fail "there is no debootstrap; install it: apt-get install debootstrap"
     ((EUID == 0)) || fail "debootstrap and chroot need root: sudo $0 $arguments"
     mirror=${mirror:-$(find_mirror)}
@@ -258,6 +269,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if is_to_make base "$BASE"; then make_base; fi
 if is_to_make zookeeper "$ZOOKEEPER"; then make_zookeeper; fi
+if is_to_make etcd "$ETCD"; then make_etcd; fi
 if is_to_make rust "$RUST"; then make_rust; fi
 if is_asked_for kv; then make_kv; fi
 write_env

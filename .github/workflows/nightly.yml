@@ -41,6 +41,8 @@ jobs:
           - dockerfile
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The upgrade starts from the last release.
       - uses: ./.github/actions/setup
         with:
           cache: ${{ matrix.part }}

@@ -17,6 +17,10 @@
 //! - `cache.rs` is a cache of the service's data. It reads again what a watch reports as changed,
 //!   and polls the rest slowly.
 //! - `lock.rs` is the agent's position in the queue of a lock.
+//! - `renewal.rs` is the periodic write that renews the node's lease, and checks its own records.
+//! - `writer_lease.rs` holds an election back until the lease of the last writer has ended.
+//! - `failures.rs` warns of calls that keep failing.
+//! - `identity.rs` finds the id of the cluster.
 //! - `disk.rs` checks, before the node registers, whether the node's disk has all data that it had
 //!   synced.
 //! - `mismatch.rs` checks that neither the node's settings nor its stored records contradict the
@@ -28,10 +32,14 @@
 mod cache;
 mod channels;
 mod disk;
+mod failures;
+mod identity;
 mod lock;
 mod mismatch;
+mod renewal;
 mod session;
 mod task;
+mod writer_lease;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,15 +59,16 @@ use crate::operator::Commands;
 use crate::status::{ClusterMap, Report};
 use crate::stored_records::StoredRecords;
 
-/// A lease is shorter than the granted timeout by this fraction (1/20), for the resolution of
-/// the clocks (R16). ZooKeeper's tick needs no margin: it rounds the end of a session up.
+/// The term of a lease, in percent of the session timeout (R16). It is over before a silent session
+/// expires, so it delays no failover.
+const TERM_PERCENT: u32 = 70;
+/// A lease is shorter than its term by this fraction (1/20), for the resolution of the clocks.
 const LEASE_MARGIN_PART: u32 = 20;
-/// Delay between a reply and the next lease write, in percent of the session timeout. It is a
-/// little more than a quarter, so that each write proves the one before
-/// ([`lease_renewal_interval`]) although clocks differ. One lost reply does not end the lease.
+/// Delay between a reply and the next lease write, in percent of the session timeout. One refused
+/// write does not end the lease.
 const RENEW_AFTER_PERCENT: u32 = 28;
 
-const _: () = assert!(3 * RENEW_AFTER_PERCENT < 100 - 100 / LEASE_MARGIN_PART);
+const _: () = assert!(2 * RENEW_AFTER_PERCENT < TERM_PERCENT - TERM_PERCENT / LEASE_MARGIN_PART);
 
 /// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about
 /// a session timeout at the latest. Without a session, it refuses `Lock` and `Set` at once, and
@@ -95,16 +104,16 @@ pub enum AgentEvent {
     /// session releases every lock.
     Session(Option<SessionId>),
     /// Record of the shard that this node is a member of. Sent whenever the record or the liveness
-    /// of its writer changes.
+    /// of its writer changes. A writer's session shows as ended only once its lease has ended, too.
     Shard(ObservedRecord),
     /// Whether the lock was granted.
     Lock(bool),
     /// Result of a `Set`.
     Set(SetResult),
-    /// The session lives at least until `until` on this node's own clock (R16).
+    /// No election replaces this session as the writer before `until` (R16).
     Lease {
         session: SessionId,
-        /// Earliest end of the session, on the node's [`Clock`](crate::environment::Clock).
+        /// End of the lease, on the node's [`Clock`](crate::environment::Clock).
         until: Duration,
     },
 }
@@ -221,6 +230,14 @@ impl AgentHandle {
         self.state.clone()
     }
 
+    /// Whether the agent still holds this session. It gives the session's lease up when it does
+    /// not, which may be before the driver gets the event.
+    #[must_use]
+    pub fn holds(&self, session: SessionId) -> bool {
+        use AgentState::{Disconnected, Registered};
+        matches!(*self.state.borrow(), Registered(held) | Disconnected(held) if held == session)
+    }
+
     /// Returns the id of the node's cluster, once it is known.
     #[must_use]
     pub fn joined(&self) -> watch::Receiver<Option<u64>> {
@@ -249,23 +266,18 @@ impl Drop for AgentHandle {
     }
 }
 
-/// Duration of a lease, counted from when the acknowledged write was sent (R16).
+/// Time after a lease write for which the other members respect the lease (R16).
 #[must_use]
-pub fn lease_duration(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
-    let drift = session_timeout * clock_drift_ppm_max / 1_000_000;
-    let margin = session_timeout / LEASE_MARGIN_PART;
-    session_timeout.saturating_sub(drift + margin)
+pub fn lease_term(session_timeout: Duration) -> Duration {
+    session_timeout * TERM_PERCENT / 100
 }
 
-/// Minimum time between the reply to one lease write and the next write, if a reply alone does not
-/// prove the lease (R16). By then, the server that answered has reported the session to the server
-/// that expires sessions. That takes a quarter of the timeout on the fastest clock. A margin is
-/// added, since messages may be late.
-fn lease_renewal_interval(session_timeout: Duration, clock_drift_ppm_max: u32) -> Duration {
-    let report_interval = session_timeout / 4;
-    let drift = report_interval * clock_drift_ppm_max / 1_000_000;
-    let margin = session_timeout / 100;
-    report_interval + drift + margin
+/// Time for which a node uses its lease, counted from when the acknowledged write was sent (R16).
+#[must_use]
+pub fn lease_duration(term: Duration, clock_drift_ppm_max: u32) -> Duration {
+    let drift = term * clock_drift_ppm_max / 1_000_000;
+    let margin = term / LEASE_MARGIN_PART;
+    term.saturating_sub(drift + margin)
 }
 
 #[cfg(test)]
@@ -273,20 +285,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_lease_write_proves_the_previous_one_on_a_slow_clock() {
-        let timeout = Duration::from_secs(4);
-        let pause = timeout * RENEW_AFTER_PERCENT / 100;
-        assert!(lease_renewal_interval(timeout, 10_000) < pause * 990_000 / 1_000_000);
-        assert!(lease_renewal_interval(timeout, 10_000) * 990_000 / 1_000_000 > timeout / 4);
-    }
-
-    #[test]
-    fn a_lease_ends_before_the_session_even_on_a_slow_clock() {
-        let timeout = Duration::from_secs(4);
-        let lease = lease_duration(timeout, 10_000);
+    fn a_lease_ends_before_its_term_even_on_a_slow_clock() {
+        let term = Duration::from_secs(4);
+        let lease = lease_duration(term, 10_000);
         assert_eq!(lease, Duration::from_millis(3760));
-        // A clock that is slow by the maximum drift has counted less when the session ends.
-        assert!(lease < timeout * 990_000 / 1_000_000);
-        assert_eq!(lease_duration(timeout, 1_000_000), Duration::ZERO);
+        // A clock that is slow by the maximum drift has counted less when the term ends.
+        assert!(lease < term * 990_000 / 1_000_000);
+        assert_eq!(lease_duration(term, 1_000_000), Duration::ZERO);
     }
 }

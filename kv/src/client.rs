@@ -9,6 +9,9 @@
 //! The client finds a key's writer in the cluster map, which any node provides, and corrects the
 //! map on each `Moved` reply (`client/routes.rs`). All jitter comes from a seed that the caller
 //! sets, so a client is deterministic in the simulator.
+//!
+//! A client outside the cluster's network may reach a node only under another address than the map
+//! has, as on the host of containers. If the map's addresses fail, that node forwards the requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,13 +27,13 @@ use crate::config::SESSION_TIMEOUT;
 use crate::credentials::Credentials;
 use crate::error::{ClientError, Indeterminate, OtherCluster, Outcome};
 use crate::request::{Reply, Request};
-use crate::scan::{Page, Scan};
-use crate::status::{ClusterMap, Status};
-use crate::wire::proto::InfoRequest;
-use crate::wire::{Info, check_request};
+use crate::scan::{Join, Page, Scan};
+use crate::status::ClusterMap;
+use crate::wire::check_request;
 
 mod admin;
 mod identity;
+mod info;
 mod pool;
 mod retry;
 mod routes;
@@ -40,6 +43,7 @@ mod stream;
 mod tests;
 
 pub use admin::AdminError;
+use identity::Route;
 use pool::ConnectionPool;
 use retry::RetryState;
 use routes::Routes;
@@ -138,6 +142,10 @@ pub struct Client {
     /// The node that did not answer the last operation. It may be paused or disconnected, and no
     /// longer the writer.
     silent: Option<String>,
+    /// An address that has answered, although the map does not have it.
+    gateway: Option<String>,
+    /// Whether requests go to that address, since one of the map has failed.
+    uses_gateway: bool,
     /// Position of the node that gets the commands of an operator, among all addresses.
     admin_node: usize,
     rng: StdRng,
@@ -155,6 +163,8 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
+            gateway: None,
+            uses_gateway: false,
             admin_node: 0,
             rng: StdRng::seed_from_u64(config.seed),
             config,
@@ -183,6 +193,8 @@ impl Client {
             tokens: BTreeMap::new(),
             owners: BTreeMap::new(),
             silent: None,
+            gateway: self.gateway.clone(),
+            uses_gateway: self.uses_gateway,
             admin_node: 0,
             rng: StdRng::seed_from_u64(seed),
         }
@@ -275,6 +287,25 @@ impl Client {
         }
     }
 
+    /// Like [`Client::scan`], but joins small pages, with one request for each shard. The result may
+    /// have keys of several shards, which were read at different moments of the call.
+    ///
+    /// # Errors
+    /// Same as [`Client::scan`].
+    pub async fn scan_joined(&mut self, scan: &Scan) -> Result<Page, ClientError> {
+        let mut join = Join::new(scan.clone());
+        let mut is_first = true;
+        while let Some(next) = join.request() {
+            match self.scan(next).await {
+                Ok(page) => join.add(page),
+                Err(error) if is_first => return Err(error),
+                Err(_) => break, // The cursor leads to the page that has failed.
+            }
+            is_first = false;
+        }
+        Ok(join.finish())
+    }
+
     /// Returns the cached cluster map.
     #[must_use]
     pub fn cluster(&self) -> &ClusterMap {
@@ -296,49 +327,6 @@ impl Client {
             Some(refused) => Err(refused),
             None => Err(ClientError::Unreachable { tried: self.addresses() }),
         }
-    }
-
-    /// Fetches the cluster map and the status of the node at `address`. With `digest`, the node
-    /// also reads all its data to compute a digest.
-    ///
-    /// # Errors
-    /// Fails if the node rejects the request or does not reply within `timeout`.
-    pub async fn info(
-        address: &str,
-        timeout: Duration,
-        digest: bool,
-        access: &Credentials,
-    ) -> Result<Info, ClientError> {
-        ConnectionPool::with_access(access)
-            .request_info(address, timeout, InfoRequest { digest, digest_at: None })
-            .await
-    }
-
-    /// Like [`info`](Self::info) with a digest. The node computes it at the offset `at` if it
-    /// reaches that soon, and otherwise at its present one.
-    ///
-    /// # Errors
-    /// Fails if the node rejects the request or does not reply within `timeout`.
-    pub async fn digest(
-        address: &str,
-        timeout: Duration,
-        at: Option<kv_core::Offset>,
-        access: &Credentials,
-    ) -> Result<Info, ClientError> {
-        let request = InfoRequest { digest: true, digest_at: at.map(|at| at.0) };
-        ConnectionPool::with_access(access).request_info(address, timeout, request).await
-    }
-
-    /// Concurrently fetches the status of every voter in `map`. Nodes that do not reply within the
-    /// timeout are omitted.
-    pub async fn statuses(&self, map: &ClusterMap) -> BTreeMap<NodeId, Status> {
-        let voters: Vec<NodeId> =
-            map.shards.values().flat_map(|view| &view.voters).copied().collect();
-        let requests = voters.into_iter().map(|id| async move {
-            let info = self.pool.info(map.nodes.get(&id)?, self.config.timeout).await;
-            Some((id, info.ok()?.status?))
-        });
-        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Stops the node at `address`. Fails unless the node was started with `allow_kill`.
@@ -380,12 +368,15 @@ impl Client {
     /// Sends a request to the node that should serve it. Updates the session and the routes.
     async fn attempt(&mut self, request: &Request, retry: &mut RetryState) -> Outcome<Reply> {
         let slot = request.slot();
-        let Some(address) = self.route(slot, request, retry) else {
+        let gateway =
+            self.gateway.clone().filter(|_| self.uses_gateway && self.may_forward(request));
+        let route = if gateway.is_some() { Route::Forwarded } else { Route::Direct };
+        let Some(address) = gateway.or_else(|| self.route(slot, request, retry)) else {
             return Outcome::Fail(self.no_route_error(slot, request, retry));
         };
 
         let request = self.in_session(slot, request);
-        let outcome = self.pool.attempt(&address, &request, retry).await;
+        let outcome = self.pool.attempt(&address, route, &request, retry).await;
 
         match outcome {
             Outcome::Ok(ref reply) if self.is_from_replaced_writer(&request, reply) => {
@@ -404,6 +395,11 @@ impl Client {
             }
         }
         outcome
+    }
+
+    /// Whether another node may choose the node for a request.
+    fn may_forward(&self, request: &Request) -> bool {
+        !is_replica_read(request) || self.config.replica == ReplicaChoice::Random
     }
 
     /// Whether a read of level `local` was served by a writer whose successor this session has
@@ -434,6 +430,9 @@ impl Client {
         match error {
             ClientError::Refused(Refusal::NotWriter(writer)) => self.follow(slot, writer, retry),
             ClientError::Unreachable { .. } => {
+                self.uses_gateway =
+                    self.gateway.as_ref().is_some_and(|gateway| *gateway != address);
+
                 // Without time for a new map, every later operation would wait there, too.
                 if !retry.has_time() {
                     self.silent = Some(address);
@@ -572,6 +571,9 @@ impl Client {
         let start = self.rng.random_range(0..addresses.len());
         addresses.rotate_left(start);
         addresses.sort_by_key(|address| retry.failed().contains(address));
+        if self.uses_gateway {
+            addresses.sort_by_key(|address| !self.seeds.contains(address));
+        }
 
         for address in &addresses {
             if !retry.has_time() {
@@ -580,6 +582,11 @@ impl Client {
             match self.map_at(address, retry).await {
                 Ok(map) => {
                     retry.answered = Some(address.clone());
+                    if map.nodes.values().any(|listed| listed == address) {
+                        self.uses_gateway = false;
+                    } else if !map.nodes.is_empty() {
+                        self.gateway = Some(address.clone());
+                    }
                     self.routes.merge(map);
                     return true;
                 }

@@ -5,10 +5,10 @@
 //! Internet-scale systems", ATC 2010), reduced to what the store needs.
 //!
 //! ```text
-//! registry.rs (lock.rs, records.rs)   what the store keeps there: nodes, shards, locks
-//! snapshot.rs                         all of it at once, for decisions about the placement
+//! registry.rs (lease.rs, lock.rs, records.rs)   what the store keeps there
+//! snapshot.rs                                   all of it at once, for the placement
 //! ───────────────────────── Coordination, Session ─────────────────────────
-//! embedded.rs        the simulated service      zookeeper.rs
+//! embedded.rs        the simulated service      ZooKeeper, etcd (kv_server)
 //!        └───── tree.rs ─────┘
 //! ```
 //!
@@ -18,6 +18,8 @@
 //! A path consists of names joined by slashes, without a leading or trailing one: `shards/3`.
 
 pub mod embedded;
+pub mod kind;
+pub mod lease;
 pub mod lock;
 pub mod records;
 pub mod registry;
@@ -32,22 +34,6 @@ use kv_core::SessionId;
 #[async_trait]
 pub trait Coordination: Send + Sync {
     async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError>;
-    /// The kind of proof that the service keeps a session (R16).
-    fn lease_proof(&self) -> LeaseProof {
-        LeaseProof::Write
-    }
-}
-
-/// The point in time from which an acknowledged write proves that the session lives for another
-/// session timeout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseProof {
-    /// The send time of that write.
-    Write,
-    /// The send time of the write before it, if that one was answered at least a quarter of the
-    /// timeout before this one was sent. The server that answers may take up to that time to report
-    /// the session as alive to the server that keeps the sessions.
-    NextWrite,
 }
 
 /// A session with the coordination service. If it is dropped without `close`, it ends after its
@@ -67,16 +53,17 @@ pub enum LeaseProof {
 #[async_trait]
 pub trait Session: Send + Sync {
     fn id(&self) -> SessionId;
-    /// The session timeout that the service granted, which may differ from the requested one (R16).
+    /// The session timeout that the service granted, which may differ from the requested one. It
+    /// decides how long a failover takes. No guarantee rests on it.
     fn timeout(&self) -> Duration;
     /// Reads a znode and sets a watch on it, also if it does not exist yet.
     async fn read(&self, path: &str) -> Result<Option<Znode>, CoordinationError>;
     /// Returns the sorted names of a znode's children and sets a watch on the list. The list is
     /// empty if there is no such znode.
     async fn children(&self, path: &str) -> Result<Vec<String>, CoordinationError>;
-    /// Applies all changes or none. Creates missing parents of a new znode as persistent znodes;
-    /// these may remain if the changes fail. Returns the znode's new version (0 after a delete) and
-    /// its final path for each change.
+    /// Applies all changes or none. No two may have the same path. A new znode needs no parent: the
+    /// service creates one, or lists the children without it. Returns the znode's new version (0
+    /// after a delete) and its final path for each change.
     async fn multi(&self, changes: Vec<Change>) -> Result<Vec<Changed>, CoordinationError>;
     /// Waits for the next event. Cancel-safe. After the end of the session, each call returns
     /// `Expired`.
@@ -176,6 +163,19 @@ pub enum CoordinationError {
          wrote it, or use another chroot for this cluster"
     )]
     Unreadable,
+    /// The changes are more than the service takes in one step; nothing happened.
+    #[error(
+        "the coordination service refuses a change of this size; raise its limit, which for etcd \
+         is --max-txn-ops"
+    )]
+    TooLarge,
+    /// A later version of the program has written the records.
+    #[error(
+        "the cluster's records have format {0}, but this program reads formats up to {max}; run the \
+         version that wrote them",
+        max = registry::FORMAT
+    )]
+    Newer(u32),
     /// The service does not permit the call for this identity; nothing happened.
     #[error(
         "the coordination service refuses this identity: its ACLs or quotas do not allow the \
@@ -184,7 +184,7 @@ pub enum CoordinationError {
     Forbidden,
     /// Anyone may change the cluster's data in the service, and the node's config forbids that.
     #[error(
-        "anyone who reaches ZooKeeper may change this cluster's records, since they or their chroot were created without \
+        "anyone who reaches the coordination service may change this cluster's records, since they or their chroot were created without \
          credentials; use a new chroot, to which `kv admin restore-records` can move an existing cluster, or allow this with coordination.allow_open = true"
     )]
     Open,

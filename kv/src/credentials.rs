@@ -19,6 +19,9 @@ pub const CLUSTER_HEADER: &str = "kv-cluster";
 /// Name of the metadata that marks a call as [`direct`], with the value `true`.
 const DIRECT_HEADER: &str = "kv-direct";
 
+/// Name of the metadata that marks a direct call as [`forwarded`], with the value `true`.
+const FORWARD_HEADER: &str = "kv-forward";
+
 /// Error for a text that [`parse_cluster`] refuses.
 pub const MALFORMED_CLUSTER: &str = "a cluster id has 16 hexadecimal digits; `kv info` shows it";
 
@@ -55,6 +58,17 @@ pub fn direct<T>(mut request: tonic::Request<T>) -> tonic::Request<T> {
 /// Whether a call is marked as [`direct`].
 pub(crate) fn is_direct<T>(request: &tonic::Request<T>) -> bool {
     request.metadata().get(DIRECT_HEADER).is_some_and(|value| value == "true")
+}
+
+/// Asks the node to forward a direct call, for a caller that cannot reach the other nodes.
+pub(crate) fn forwarded<T>(mut request: tonic::Request<T>) -> tonic::Request<T> {
+    request.metadata_mut().insert(FORWARD_HEADER, MetadataValue::from_static("true"));
+    request
+}
+
+/// Whether a call is marked as [`forwarded`].
+pub(crate) fn is_forwarded<T>(request: &tonic::Request<T>) -> bool {
+    request.metadata().get(FORWARD_HEADER).is_some_and(|value| value == "true")
 }
 
 /// Formats an error with all its causes.

@@ -110,7 +110,7 @@ pub(crate) struct Parts {
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// A session that lives at least until a time on the node's own clock (R16).
+/// The lease of a session, which holds until a time on the node's own clock (R16).
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     session: SessionId,
@@ -546,7 +546,7 @@ impl Driver {
         let Some(lease) = self.lease else { return false };
 
         let is_fresh = self.clock.now() < lease.until;
-        self.replica.session() == Some(lease.session) && is_fresh
+        self.replica.session() == Some(lease.session) && is_fresh && self.agent.holds(lease.session)
     }
 
     /// Fires the timers and deadlines that have passed.

@@ -30,6 +30,18 @@ pub fn client_outcome(outcome: kv_core::Outcome<Reply>) -> Outcome<Reply> {
     }
 }
 
+/// Converts the outcome of a forwarded request to a node's own. The caller tries again after any
+/// failure that a node has no word for.
+pub(crate) fn node_outcome(outcome: Outcome<Reply>) -> kv_core::Outcome<Reply> {
+    match outcome {
+        Outcome::Ok(reply) => kv_core::Outcome::Ok(reply),
+        Outcome::Fail(ClientError::Mismatch(reply)) => kv_core::Outcome::Ok(*reply),
+        Outcome::Fail(ClientError::Refused(refusal)) => kv_core::Outcome::Fail(refusal),
+        Outcome::Fail(_) => kv_core::Outcome::Fail(Refusal::NotWriter(None)),
+        Outcome::Info(_) => kv_core::Outcome::Info(()),
+    }
+}
+
 /// Returns the name of the reason for `fail` or `info`.
 #[must_use]
 pub fn reason<T>(outcome: &Outcome<T>) -> Option<&'static str> {
@@ -285,10 +297,16 @@ impl ServerError {
 pub enum Mismatch {
     /// R34: the coordination service has older records than a node has seen.
     #[error(
-        "the records in the coordination service went back in time: a node has seen newer ones; stop all nodes, and restore the \
+        "the records in the coordination service went back in time: one is missing, or a node has seen newer ones; stop all nodes, and restore the \
          records from their directories (`kv admin restore-records --help`)"
     )]
     WentBack,
+    /// The record of the cluster's id is gone, and this node cannot tell the id.
+    #[error(
+        "the coordination service has shards, but not the id of their cluster; start a node that has run in that cluster, \
+         which puts the id back, or restore the records (`kv admin restore-records --help`)"
+    )]
+    NoClusterId,
     /// The directory has data that the restored records do not account for.
     #[error(
         "the cluster's records were restored without this directory, which may have data that no other node has; to use that \

@@ -22,12 +22,7 @@ use crate::client::Client;
 use crate::error::{ClientError, Outcome, client_outcome};
 use crate::handle::NodeHandle;
 use crate::request::{Reply, ReplyKind, Request};
-use crate::scan::{Page, Scan};
-
-/// A reply to a scan joins pages until it has this many pages or bytes, so that a small store with
-/// a few shards fits into one reply.
-const JOINED_PAGES_MAX: usize = 16;
-const JOINED_BYTES: usize = 128 * 1024;
+use crate::scan::{Join, Scan};
 
 /// Longest wait of a write for the link to its shard. It waits at most a third of its timeout.
 const GATE_WAIT_MAX: Duration = Duration::from_millis(1500);
@@ -68,18 +63,18 @@ impl Forwarder {
     async fn join_pages(
         &self,
         client: ClientAddress,
-        mut scan: Box<Scan>,
+        scan: Box<Scan>,
         deadline: Duration,
     ) -> Outcome<Reply> {
         let began = Instant::now();
-        let mut joined = Page::default();
+        let mut join = Join::new(*scan);
         let mut permits = Vec::new();
         let mut last = None;
 
-        for _ in 0..JOINED_PAGES_MAX {
+        while let Some(scan) = join.request() {
             let remaining = deadline.saturating_sub(began.elapsed());
             let (outcome, permit) =
-                self.perform_one(client, Request::Scan(scan.clone()), remaining).await;
+                self.perform_one(client, Request::Scan(Box::new(scan.clone())), remaining).await;
             let mut reply = match outcome {
                 Outcome::Ok(reply) => reply,
                 failed if last.is_none() => return failed,
@@ -89,19 +84,13 @@ impl Forwarder {
                 unreachable!("a scan returns a page")
             };
 
-            scan.limit = scan.limit.saturating_sub(page.rows.len() as u32);
-            scan.cursor = page.cursor.take();
-            joined.rows.append(&mut page.rows);
+            join.add(std::mem::take(page));
             permits.push(permit);
             last = Some(reply);
-            if scan.cursor.is_none() || scan.limit == 0 || joined.bytes() >= JOINED_BYTES {
-                break;
-            }
         }
 
-        joined.cursor = scan.cursor;
         let last = last.expect("the first page has been read");
-        Outcome::Ok(Reply { kind: ReplyKind::Page(Box::new(joined)), ..last })
+        Outcome::Ok(Reply { kind: ReplyKind::Page(Box::new(join.finish())), ..last })
     }
 
     async fn perform_one(

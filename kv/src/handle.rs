@@ -45,8 +45,8 @@ pub enum DriverRequest {
     View(Offset, oneshot::Sender<(Status, View)>),
     /// Requests a snapshot of all stored data.
     Snapshot(oneshot::Sender<OfferedSnapshot>),
-    /// Steps down, if the node is the writer.
-    StepDown,
+    /// Steps down, if the node is the writer. It may name the member that should follow it.
+    StepDown(Option<NodeId>),
     /// Ends the session with the coordination service, and stops the node.
     Leave(oneshot::Sender<()>),
 }

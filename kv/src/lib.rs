@@ -69,6 +69,7 @@ pub mod error;
 pub mod events;
 pub mod forward;
 pub mod fs;
+mod hand_over;
 pub mod handle;
 pub mod integrity;
 pub mod message;

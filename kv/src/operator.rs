@@ -151,6 +151,9 @@ impl Commands {
                 }
                 Err(CoordinationError::Conflict) => {}
                 Err(CoordinationError::Unreachable | CoordinationError::Forbidden) => break,
+                Err(error @ CoordinationError::TooLarge) => {
+                    return Err(Refused(error.to_string()).into());
+                }
                 Err(_) => return Err(CommandError::Unknown),
             }
         }

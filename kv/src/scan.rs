@@ -4,6 +4,8 @@
 //! to a shard or node, so it stays valid across failovers and slot migrations. Each page is a
 //! linearizable read of the keys between two cursors.
 
+mod join;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -11,7 +13,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use kv_core::limits::KEY_BYTES_MAX;
-use kv_core::{Etag, Level, Slot, slot_of};
+use kv_core::{Etag, Level, Slot, SlotRange, slot_of};
+
+pub(crate) use self::join::{JOINED_BYTES, Join};
 
 /// Default number of rows per page.
 pub const LIMIT_DEFAULT: u32 = 1000;
@@ -31,6 +35,8 @@ pub struct Scan {
     pub limit: u32,
     /// `Lease` or `Quorum`.
     pub level: Level,
+    /// Whether the page may have [`Page::ahead`]. `Client::scan_joined` uses this.
+    pub reads_ahead: bool,
 }
 
 impl Default for Scan {
@@ -41,6 +47,7 @@ impl Default for Scan {
             values: false,
             limit: LIMIT_DEFAULT,
             level: Level::Lease,
+            reads_ahead: false,
         }
     }
 }
@@ -53,13 +60,25 @@ pub struct Page {
     pub rows: Vec<Row>,
     /// The cursor for the next page; `None` after the last one.
     pub cursor: Option<Cursor>,
+    /// Later slots of the same shard, if the scan reads ahead. They are not part of this page.
+    pub ahead: Vec<Run>,
+}
+
+/// All keys of a scan in some consecutive slots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Run {
+    /// The slots.
+    pub slots: SlotRange,
+    /// The keys, by slot and then by their bytes.
+    pub rows: Vec<Row>,
 }
 
 impl Page {
     /// Size of the keys and values in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.rows.iter().map(|row| row.key.len() + row.value.as_ref().map_or(0, Bytes::len)).sum()
+        let rows = self.rows.iter().chain(self.ahead.iter().flat_map(|run| &run.rows));
+        rows.map(|row| row.key.len() + row.value.as_ref().map_or(0, Bytes::len)).sum()
     }
 }
 

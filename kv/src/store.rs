@@ -30,6 +30,7 @@ use kv_core::{Entry, LogEpochs, Operation, ShardId, Version};
 use crate::engine::{self, BatchSize, Engine, EngineError, EngineKind};
 use crate::fs::FileSystem;
 
+mod barren;
 mod copy;
 mod error;
 mod flush;
@@ -58,9 +59,10 @@ pub(crate) use reserve::ENGINE_FACTOR;
 pub use reserve::Reserve;
 pub(crate) use rows::slot as slot_of_row;
 pub use rows::{Position, decode_copied};
-pub(crate) use scan::{PAGE_SLOTS, StoredPage};
+pub(crate) use scan::{LiveRow, StoredPage};
 pub use view::View;
 
+use barren::BarrenSlots;
 use memtable::MemTable;
 
 /// A batch of consecutive committed entries.
@@ -125,7 +127,7 @@ impl Default for StoreConfig {
 }
 
 /// Size in bytes of the applied rows in memory at which a checkpoint is also due.
-const MEMTABLE_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const MEMTABLE_BYTES_MAX: u64 = 20 * 1024 * 1024;
 
 /// Maximum size in bytes of one scan of the engine.
 const SCAN_BYTES: usize = 1024 * 1024;
@@ -148,6 +150,7 @@ pub struct Store {
     frozen: Option<Arc<MemTable>>,
     /// Incremented before the engine's content changes, so that a [`View`] notices it.
     changes: Arc<AtomicU64>,
+    barren: Arc<BarrenSlots>,
     applied: Applied,
     /// Size of the last applied key, as a guess for the keys that follow.
     last_key_bytes: u64,
@@ -184,6 +187,7 @@ impl Store {
             active: Arc::default(),
             frozen: None,
             changes: Arc::default(),
+            barren: Arc::default(),
             applied: durable.applied(),
             last_key_bytes: 0,
             slots: durable.slots.clone(),
@@ -414,6 +418,7 @@ impl Store {
     /// Ends the running checkpoint, which is durable at `position`.
     pub fn end_checkpoint(&mut self, position: Position) {
         self.frozen = None;
+        self.barren = Arc::default();
         self.durable = position;
     }
 
@@ -444,6 +449,7 @@ impl Store {
         let old = std::mem::replace(&mut self.generation, generation);
         self.engine = engine;
         self.active = Arc::default();
+        self.barren = Arc::default();
         self.applied = durable.applied();
         self.slots = durable.slots.clone();
         self.durable = durable;
@@ -462,6 +468,7 @@ impl Store {
             frozen: self.frozen.clone(),
             active: Arc::clone(&self.active),
             stale: self.durable.stale.clone(),
+            barren: Arc::clone(&self.barren),
             changes: Arc::clone(&self.changes),
             at_change: self.changes.load(Ordering::Acquire),
         })

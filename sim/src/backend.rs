@@ -26,7 +26,7 @@ use async_trait::async_trait;
 use checker::{Guarantee, NodeEvent};
 use kv::client::ClientConfig;
 use kv::config::{ClusterConfig, Timing};
-use kv::coordination::registry::shard_lock;
+use kv::coordination::registry::{self, shard_lock};
 use kv::coordination::tree::Tree;
 use kv_core::{NodeId, ShardId};
 use kv_testbed::ending::{Placement, Statuses};
@@ -60,7 +60,7 @@ use crate::checks::Checks;
 use crate::cluster::{Cluster, SYNC_MAX, SYNC_MIN, SimConfig, Storage};
 use crate::coordination::CoordinationService;
 use crate::recorder::{Recorder, kind_of};
-use crate::system::action::{SESSION_LOSS, SLOW_COORDINATION, argument};
+use crate::system::action::{DELETED_REGISTRATION, SESSION_LOSS, SLOW_COORDINATION, argument};
 use crate::system::directed::{DirectedStep, steps};
 use crate::system::{Settings, is_fenced};
 use crate::{network, watchdog};
@@ -433,6 +433,20 @@ impl testbed::cluster::Cluster for SimCluster {
                     cluster.coordination().ignore_session(session);
                 }
             }
+            ResolvedFault::Action(Action {
+                name: DELETED_REGISTRATION,
+                target: Some(Endpoint::Node(node)),
+                ..
+            }) => {
+                // In some runs, the operator deletes all that the session has written.
+                let paths =
+                    [registry::node_path, registry::lease_path, kv::coordination::lease::path];
+                let count =
+                    stream(self.config.seed, "registration", node).random_range(1..=paths.len());
+                for path in &paths[..count] {
+                    cluster.coordination().tamper(&path(NodeId(node)), None);
+                }
+            }
             ResolvedFault::Machine(
                 Endpoint::Node(node),
                 MachineFault::Clock { offset, drift_ppm },
@@ -508,6 +522,8 @@ impl testbed::cluster::Cluster for SimCluster {
             ResolvedFault::Action(Action { name: SLOW_COORDINATION, .. }) => {
                 cluster.coordination().set_delay(Duration::ZERO)
             }
+            // The node has to register again by itself.
+            ResolvedFault::Action(Action { name: DELETED_REGISTRATION, .. }) => {}
             ResolvedFault::Machine(Endpoint::Node(node), MachineFault::SlowDisk(_)) => {
                 if let Some(disk) = cluster.disk(NodeId(node)) {
                     disk.set_sync_latency(SYNC_MIN..=SYNC_MAX);

@@ -6,7 +6,7 @@
 //!
 //! | file | checks |
 //! |---|---|
-//! | `leases.rs` | a lease ends before its session (R16) |
+//! | `leases.rs` | a lease ends before an election replaces its writer (R16) |
 //! | `storage.rs` | data that counts as durable is synced; stores agree; only damaged disks are repaired |
 //! | `driver.rs` | each request of a replica gets one result, and only timers that are set fire |
 //! | `../backend/rest.rs` | an idle, healthy cluster finishes all pending work |
@@ -64,7 +64,7 @@ impl Checks {
         self.state.lock().violation.clone()
     }
 
-    /// The first lease that outlived its session (R16). A clock that drifts beyond the configured
+    /// The first lease that outlived its writer's role (R16). A clock that drifts beyond the configured
     /// bound may cause this.
     #[must_use]
     pub fn long_lease(&self) -> Option<String> {
@@ -89,26 +89,25 @@ impl Checks {
         })
     }
 
-    /// Records that the coordination service will keep a session for `time` from now, even without
-    /// further messages.
-    pub fn session_kept(&self, session: SessionId, time: Duration) {
-        self.state.lock().leases.session_kept(session, self.recorder.now() + time);
+    /// Records that the coordination service has applied a renewal with this term.
+    pub fn lease_renewed(&self, session: SessionId, term: Duration) {
+        self.state.lock().leases.renewed(session, self.recorder.now() + term);
     }
 
-    /// Records that a stopping node has closed its session, and serves no more reads.
-    pub fn session_closed(&self, session: SessionId) {
+    /// Records that the node of a session has stated that it serves no more reads in it.
+    pub fn lease_given_up(&self, session: SessionId) {
         self.state.lock().leases.give_up(session);
     }
 
-    /// Records that the coordination service has ended a session, and checks that its lease has
-    /// expired.
-    pub fn session_ended(&self, session: SessionId) {
+    /// Records that another session has taken the writer's role from this one, and checks that its
+    /// lease has expired.
+    pub fn writer_deposed(&self, session: SessionId) {
         let mut state = self.state.lock();
-        let checked = state.leases.session_ended(session);
+        let checked = state.leases.deposed(session);
         self.keep_first(&mut state.long_lease, checked);
     }
 
-    /// Whether a session is alive, but has had no lease for `time`.
+    /// Whether a session has had no lease for `time`.
     #[cfg(madsim)]
     pub(crate) fn has_lease_lapsed(&self, session: SessionId, time: Duration) -> bool {
         self.state.lock().leases.has_lapsed(session, time)

@@ -58,6 +58,13 @@ impl SimClock {
         change(&mut reading);
     }
 
+    /// The true time until the clock shows `reading`, at its present drift.
+    #[must_use]
+    pub fn time_until(&self, reading: Duration) -> Duration {
+        let now = self.0.lock();
+        reading.saturating_sub(now.show()).div_f64(1.0 + f64::from(now.drift_ppm) / 1e6)
+    }
+
     /// Moves the clock forward.
     pub fn jump(&self, by: Duration) {
         self.0.lock().shows += by;

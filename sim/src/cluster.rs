@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv::config::{ClusterConfig, LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, NodeConfig, Timing};
-use kv::coordination::{LeaseProof, registry};
+use kv::coordination::registry;
 use kv::engine::EngineKind;
 use kv::environment::Environment;
 use kv::error::NodeError;
@@ -347,11 +347,6 @@ impl Cluster {
         let process_seed =
             mix(self.config.seed, Purpose::Process, node.0 << 32 | machine.incarnation);
         let config = self.node_config(node, &address, process_seed);
-        let lease_proof = if self.config.holds_messages {
-            LeaseProof::Write // Only a step ends a session, and the run is too short for two writes.
-        } else {
-            LeaseProof::NextWrite
-        };
 
         let incarnation = machine.incarnation;
         let observer = self.checks.observer(
@@ -368,7 +363,7 @@ impl Cluster {
         };
         let environment = Environment {
             file_system: machine.disk.mount(),
-            coordination: SimCoordination::client(coordination_address(), lease_proof),
+            coordination: SimCoordination::client(coordination_address()),
             transport: RecordingTransport::new(observer.clone(), transport),
             clock: Arc::new(machine.clock.clone()),
             events: observer,

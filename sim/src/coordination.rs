@@ -24,11 +24,12 @@
 //!   session is opened or moved to a new connection.
 //! - A test ends a session on purpose. [`CoordinationService::ignore_session`] drops its messages,
 //!   so that it expires like that of a disconnected client. [`CoordinationService::expire_session`]
-//!   ends it immediately, as only an administrator can. This breaks the guarantee of every lease
-//!   (R16).
+//!   ends it immediately, as only an administrator can.
+//! - An operator deletes one znode, or writes an older content back
+//!   ([`CoordinationService::tamper`]).
 //!
-//! Apart from [`CoordinationService::lose_data`], the service never loses acknowledged state, and
-//! never shows two sessions different histories. Unless a test requests it, the service never ends
+//! Apart from that and [`CoordinationService::lose_data`], the service never loses acknowledged
+//! state, and never shows two sessions different histories. Unless a test requests it, the service never ends
 //! a session that the leader has heard from within the timeout.
 //!
 //! ```text

@@ -37,6 +37,18 @@ pub mod system;
 pub mod tail;
 pub mod watchdog;
 
+/// Runs the simulator with the arguments of this process, and returns its exit code. Scenarios can
+/// use `engines` beside the built-in ones.
+///
+/// # Panics
+/// If two engines have the same name.
+#[cfg(madsim)]
+#[must_use]
+pub fn main(engines: &[kv::engine::EngineKind]) -> std::process::ExitCode {
+    system::engines::add(engines);
+    splitbrain::cli::main(Some(&overview::Store))
+}
+
 /// A faster allocator, because allocation takes about a fifth of a run's time.
 #[cfg(madsim)]
 #[global_allocator]

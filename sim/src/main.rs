@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 #[cfg(madsim)]
 fn main() -> ExitCode {
-    splitbrain::cli::main(Some(&sim::overview::Store))
+    sim::main(&[])
 }
 
 /// Without `--cfg madsim`, the simulator is not compiled in.

@@ -3,6 +3,7 @@
 
 pub mod action;
 pub mod directed;
+pub mod engines;
 mod outage;
 mod random;
 
@@ -36,7 +37,8 @@ const STEADY_TIMEOUT: Duration = Duration::from_secs(2);
 #[must_use]
 pub fn system() -> System {
     let (name, file) = SHIPPED.into_iter().find(|(name, _)| *name == "kv").expect("it is shipped");
-    System::parse(name, name, &[file, include_str!("system.toml")]).expect("both files are valid")
+    System::parse(name, name, &[file, include_str!("system.toml"), &engines::parameter()])
+        .expect("the files are valid")
 }
 
 /// The store with its default parameters, against which scenario files are parsed.
@@ -101,7 +103,9 @@ impl Settings {
 
         Self {
             config: config(scenario).expect("it was checked"),
-            engine: value("engine").and_then(|engine| engine.parse().ok()).expect("it was checked"),
+            engine: value("engine")
+                .and_then(|engine| EngineKind::named(&engine, engines::known()).ok())
+                .expect("it was checked"),
             segment_bytes: size("segment_bytes"),
             checkpoint_bytes: size("checkpoint_bytes"),
             log_retain_bytes: size("log_retain_bytes"),

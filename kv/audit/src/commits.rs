@@ -21,7 +21,7 @@ pub(crate) struct Commits {
 impl Commits {
     pub(crate) fn on_input(&mut self, input: &Input) {
         self.requested.clear();
-        self.is_asked_to_step_down = matches!(input, Input::StepDown);
+        self.is_asked_to_step_down = matches!(input, Input::StepDown | Input::HandOver(_));
         match input {
             Input::Write(writes) => self.requested.extend(writes.iter().map(|(id, _)| *id)),
             Input::Installed(log, _) => self.learned = self.learned.max(log.end().offset),

@@ -6,26 +6,13 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use hosts::servers::Servers;
+use kv_etcd::proto::kv_client::KvClient;
+use kv_etcd::proto::maintenance_client::MaintenanceClient;
+use kv_etcd::proto::{self, PutRequest, RangeRequest};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::NODES;
 use crate::load::{Operation, Store};
-
-/// Messages and services generated from `proto/etcd.proto`.
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    clippy::all,
-    clippy::unwrap_used,
-    clippy::use_self,
-    reason = "generated; the documentation is in proto/etcd.proto"
-)]
-mod proto {
-    tonic::include_proto!("etcdserverpb");
-}
-
-use proto::kv_client::KvClient;
-use proto::maintenance_client::MaintenanceClient;
 
 /// Three running members.
 pub(crate) struct Etcd {
@@ -94,7 +81,7 @@ pub(crate) struct EtcdClient(KvClient<Channel>);
 
 impl EtcdClient {
     pub(crate) async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), tonic::Status> {
-        self.0.put(proto::PutRequest { key, value }).await.map(drop)
+        self.0.put(PutRequest { key, value, ..PutRequest::default() }).await.map(drop)
     }
 }
 
@@ -103,7 +90,7 @@ impl Store for EtcdClient {
         match operation {
             Operation::Write => self.put(key, value).await.is_ok(),
             Operation::Read => {
-                let found = self.0.range(proto::RangeRequest { key }).await;
+                let found = self.0.range(RangeRequest { key, ..RangeRequest::default() }).await;
                 found.is_ok_and(|found| !found.get_ref().kvs.is_empty())
             }
             Operation::WriteIf => unreachable!("it is compared with our own writes"),

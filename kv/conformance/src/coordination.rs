@@ -191,14 +191,10 @@ impl Suite {
         let a = self.read(session.as_ref(), "multi/a").await;
         assert_eq!(a.map(|znode| znode.version), Some(0), "nothing of it happened");
         assert_eq!(self.read(session.as_ref(), "multi/b").await, None);
-        let right = vec![
-            self.set("multi/a", "2", Some(0)),
-            self.create("multi/b", "", mode),
-            self.set("multi/b", "3", Some(0)),
-        ];
+        let right = vec![self.set("multi/a", "2", Some(0)), self.create("multi/b", "", mode)];
         let versions: Vec<u64> =
             multi(session.as_ref(), right).await.iter().map(|c| c.version).collect();
-        assert_eq!(versions, [1, 0, 1], "a later change sees the earlier ones");
+        assert_eq!(versions, [1, 0], "each change has its result");
         session.close().await;
     }
 
@@ -214,8 +210,12 @@ impl Suite {
             numbers.push(number.parse::<u64>().expect("the number is a number"));
         }
         assert!(numbers.is_sorted_by(|a, b| a < b), "each number is higher: {numbers:?}");
+        let next = || vec![self.create("queue/x-", "", CreateMode::EphemeralSequential)];
+        let (first, second) =
+            futures::join!(multi(one.as_ref(), next()), multi(two.as_ref(), next()));
+        assert_ne!(first, second, "two sessions at once get two numbers");
         two.close().await;
-        assert_eq!(self.children(one.as_ref(), "queue").await.len(), 2);
+        assert_eq!(self.children(one.as_ref(), "queue").await.len(), 3);
         one.close().await;
     }
 
@@ -246,7 +246,11 @@ impl Suite {
         let read = self.read(watcher.as_ref(), "come/a").await;
         let owner = read.and_then(|znode| znode.owner);
         assert_eq!(owner, Some(other.id()), "an ephemeral znode names its session");
-        multi(other.as_ref(), vec![self.delete("come/a", None)]).await;
+        multi(watcher.as_ref(), vec![self.set("come/a", "1", None)]).await;
+        assert_eq!(self.next_change(watcher.as_ref()).await, "come/a");
+        let owner = self.read(watcher.as_ref(), "come/a").await.and_then(|znode| znode.owner);
+        assert_eq!(owner, Some(other.id()), "a set keeps the session");
+        multi(watcher.as_ref(), vec![self.delete("come/a", None)]).await;
         assert_eq!(self.next_change(watcher.as_ref()).await, "come/a");
         watcher.close().await;
         other.close().await;

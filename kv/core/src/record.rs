@@ -149,6 +149,21 @@ impl ShardRecord {
         SlotRange::joined(OwnedSlots::ranges(&self.slots))
     }
 
+    /// R34: whether the protocol can lead from an earlier record to this one. Within an epoch, the
+    /// voters stay the same, and the writer loses the role only by releasing it.
+    #[must_use]
+    pub fn can_follow(&self, earlier: &Self) -> bool {
+        if self.epoch != earlier.epoch || self.fencing != Fencing::Epoch {
+            return self.epoch >= earlier.epoch;
+        }
+
+        let is_released =
+            |writer: WriterRecord| self.writer.is_none() && self.released_by == Some(writer.node);
+        let is_writer_right =
+            earlier.writer.is_none_or(|writer| self.writer == Some(writer) || is_released(writer));
+        is_writer_right && self.membership() == earlier.membership()
+    }
+
     /// The members whose disks were replaced since an earlier record, or at any time if there is
     /// none.
     #[must_use]

@@ -138,6 +138,8 @@ struct Member {
     /// The commit offset of this member. Volatile: the member learns it again after a restart (R7).
     committed: Offset,
     election: Election,
+    /// The voter that this member prefers in its next election (R17).
+    successor: Option<NodeId>,
     /// Present while this member repairs its disk.
     repair: Option<Repair>,
     /// Reads at this replica that wait until the entry of their token is applied.
@@ -312,6 +314,12 @@ impl Replica {
             Input::StepDown => {
                 if let Role::Writer(writer) = role {
                     writer.is_stepping_down = true;
+                }
+            }
+            Input::HandOver(successor) => {
+                if let Role::Writer(writer) = role {
+                    writer.is_stepping_down = true;
+                    member.successor = Some(successor);
                 }
             }
             Input::TooSlow => {

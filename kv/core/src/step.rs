@@ -71,6 +71,9 @@ pub enum Input {
     /// The operator wants this member to step down if it is the writer (R17). The driver repeats
     /// this input until it sees another writer.
     StepDown,
+    /// Like `StepDown`. If this member runs the next election, it chooses that voter unless R14
+    /// forbids it, or the voter does not reply in time.
+    HandOver(NodeId),
     /// This member is too slow to be the writer, and another one is not (R36). It releases the role
     /// at once.
     TooSlow,

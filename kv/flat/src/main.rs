@@ -1,5 +1,10 @@
-//! The program `kv`, with the engine `flat` beside the built-in ones.
+//! The program `kv`, or the simulator, with the engine `flat` beside the built-in ones.
+
+#[cfg(not(madsim))]
+use kv_server::main as run;
+#[cfg(madsim)]
+use sim::main as run;
 
 fn main() -> std::process::ExitCode {
-    kv_server::main(&[kv_flat::FLAT])
+    run(&[kv_flat::FLAT])
 }

@@ -114,7 +114,7 @@ pub async fn next_page(
 ) -> Result<Page, ClientError> {
     let began = Instant::now();
     loop {
-        match client.scan(scan).await {
+        match client.scan_joined(scan).await {
             Ok(page) => {
                 scan.cursor.clone_from(&page.cursor);
                 return Ok(page);

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use kv::coordination::kind::CoordinationKind;
 use kv::credentials::error_chain;
 use kv::engine::{self, EngineKind};
 use tokio::runtime::Builder;
@@ -35,6 +36,7 @@ mod repl;
 mod requests;
 mod scan;
 mod serve;
+mod services;
 mod testbed;
 mod wal;
 
@@ -88,7 +90,7 @@ impl Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Serve(serve::Serve),
+    Serve(Box<serve::Serve>),
     Cluster(cluster::Cluster),
     Get(requests::Get),
     #[command(visible_alias = "put")]
@@ -141,7 +143,16 @@ impl Command {
 /// # Panics
 /// If two engines have the same name.
 pub fn main(engines: &[EngineKind]) -> ExitCode {
+    main_with(engines, &[])
+}
+
+/// Like [`main`], with further coordination services.
+///
+/// # Panics
+/// If two engines or two services have the same name.
+pub fn main_with(engines: &[EngineKind], services: &[CoordinationKind]) -> ExitCode {
     engines::add(engines);
+    services::add(services);
     let arguments = Arguments::parse(); // Exits with 2 after wrong usage.
 
     // A panic of an engine is reported as the damage that has caused it.

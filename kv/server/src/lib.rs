@@ -1,6 +1,6 @@
 //! The parts of the `kv` program that a node needs on a real network, on top of the library `kv`.
-//! Only [`main`] is a stable API, for a program with an engine of its own. Applications use
-//! `kv::client`.
+//! Only [`main`] and [`main_with`] are a stable API, for a program with an engine or a coordination
+//! service of its own. Applications use `kv::client`.
 //!
 //! | file | content |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | `admission.rs` | limits on connections and requests |
 //! | `net.rs` | connections: TLS, handshakes, authentication |
 //! | `security.rs` | certificates, tokens and permissions |
+//! | `service.rs` | the address of a coordination service, and the node's user there |
 //! | `zookeeper.rs` | coordination by a real ZooKeeper |
 //! | `repair.rs` | copies the data of a member to one with a damaged directory |
 //! | `backup.rs` | backups of a running cluster, and restores |
@@ -29,6 +30,7 @@ pub mod json;
 pub mod net;
 pub mod repair;
 pub mod security;
+pub mod service;
 pub mod zookeeper;
 
-pub use cli::main;
+pub use cli::{main, main_with};

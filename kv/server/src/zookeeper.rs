@@ -1,6 +1,6 @@
 //! A real ZooKeeper as the coordination service, through the crate `zookeeper-client`.
 //!
-//! The crate differs from the contract of [`Session`] in four areas, and each has its file:
+//! The crate differs from the contract of [`Session`] in three areas, and each has its file:
 //!
 //! - `session.rs`: the crate abandons a session after 7/5 of the timeout without contact to a
 //!   server. Only a server can expire a session, so this module resumes it, and reports `Expired`
@@ -9,32 +9,49 @@
 //!   and change.
 //! - `calls.rs`: the crate waits for a connection without a limit; here every call has a timeout. A
 //!   `multi` creates missing parents, and a path that does not exist can be watched.
-//! - `address.rs`: servers, chroot and identity, checked before the first connection.
 //!
 //! Any server that the session is connected to answers reads. The result may be out of date, but
 //! never older than what the session has seen. All decisions are made by conditional writes.
 
-mod address;
 mod calls;
 mod session;
 mod watches;
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use zookeeper_client as zk;
 
-pub use self::address::{Identity, ZooKeeperAddress};
 use self::session::ZooKeeperSession;
-use kv::coordination::{Coordination, CoordinationError, LeaseProof, Session};
+use crate::service::ServiceAddress;
+use kv::coordination::kind::{CoordinationKind, Login, OpenError, ServiceConfig};
+use kv::coordination::{Coordination, CoordinationError, Session};
 use kv::units::HumanDuration;
+
+/// The kind, for `--coordination zookeeper://…`.
+pub const ZOOKEEPER: CoordinationKind =
+    CoordinationKind { name: "zookeeper", title: "ZooKeeper", open };
+
+fn open(config: ServiceConfig) -> Result<Arc<dyn Coordination>, OpenError> {
+    if config.access.connector.is_some() {
+        return Err(
+            "connections to ZooKeeper cannot use TLS; remove coordination.tls_ca, or use etcd"
+                .into(),
+        );
+    }
+
+    let address = config.servers.join(",") + config.chroot.as_deref().unwrap_or_default();
+    let service = ZooKeeper::new(address.parse()?, config.login, config.session_timeout);
+    Ok(Arc::new(if config.must_be_private { service.only_private() } else { service }))
+}
 
 /// A ZooKeeper ensemble, a chroot in it, and the identity of this node.
 #[derive(Clone, Debug)]
 pub struct ZooKeeper {
-    address: ZooKeeperAddress,
-    identity: Option<Identity>,
+    address: ServiceAddress,
+    identity: Option<Login>,
     session_timeout: Duration,
     must_be_private: bool,
 }
@@ -45,8 +62,8 @@ impl ZooKeeper {
     /// timeout than the requested one.
     #[must_use]
     pub fn new(
-        address: ZooKeeperAddress,
-        identity: Option<Identity>,
+        address: ServiceAddress,
+        identity: Option<Login>,
         session_timeout: Duration,
     ) -> Self {
         Self { address, identity, session_timeout, must_be_private: false }
@@ -83,7 +100,9 @@ impl ZooKeeper {
     fn connector(&self) -> zk::Connector {
         let connector = zk::Client::connector().with_session_timeout(self.session_timeout);
         match &self.identity {
-            Some(identity) => connector.with_auth("digest", identity.secret()),
+            Some(Login { user, password }) => {
+                connector.with_auth("digest", format!("{user}:{password}").as_bytes())
+            }
             None => connector,
         }
     }
@@ -97,7 +116,7 @@ impl ZooKeeper {
         let advice = match granted.as_millis().cmp(&self.session_timeout.as_millis()) {
             Ordering::Equal => return,
             Ordering::Greater => {
-                "a longer session timeout than requested, so a failover takes longer; lower its tickTime (100 suits 1s) or minSessionTimeout"
+                "a longer session timeout than requested, so a failover takes longer; lower its tickTime (100 suits 1s)"
             }
             Ordering::Less => {
                 "a shorter session timeout than requested, so a shorter pause causes a failover; raise its maxSessionTimeout"
@@ -152,12 +171,5 @@ impl Coordination for ZooKeeper {
 
         self.warn_of_other_timeout(client.session_timeout());
         Ok(Box::new(ZooKeeperSession::start(self.clone(), client)))
-    }
-
-    /// A follower forwards a write, and the leader performs it without renewing the session. The
-    /// leader learns that the session is alive from the follower's next reply to its pings, twice a
-    /// tick.
-    fn lease_proof(&self) -> LeaseProof {
-        LeaseProof::NextWrite
     }
 }

@@ -12,6 +12,7 @@ use kv_core::{Fencing, NodeId, ObservedRecord, ShardId, ShardRecord};
 
 use crate::coordination::records::{Records, Revised};
 use crate::coordination::registry::{self, Registration};
+use crate::coordination::snapshot::read_records;
 use crate::coordination::{CoordinationError, Session};
 use crate::error::Mismatch;
 use crate::status::{ClusterMap, ShardView};
@@ -21,6 +22,8 @@ use crate::status::{ClusterMap, ShardView};
 pub(super) enum CacheKey {
     /// The mark that the service's records are older than some that a node has seen (R34).
     Outdated,
+    /// The version of the records, and the cluster's id.
+    Identity,
     Desired,
     Shards,
     /// Record of one shard. If this node is a member, includes the liveness of its writer.
@@ -44,6 +47,8 @@ struct Content {
     records: Records,
     /// Whether the service has returned older data than before (R34).
     went_back: bool,
+    /// The cluster's id, if the service has it, and a version of the records that this node reads.
+    identity: Option<u64>,
     own: Option<ObservedRecord>,
     /// The shard whose data this node has. It joins no other one.
     home: Option<ShardId>,
@@ -61,8 +66,8 @@ pub(super) struct Refresh {
     content: Content,
     /// The entries that have not been read yet.
     unread: BTreeSet<CacheKey>,
-    /// Whether some data is not in a format that this version writes.
-    pub(super) is_unreadable: bool,
+    /// The entries that are not in a format that this version writes.
+    pub(super) unreadable: Vec<CacheKey>,
     /// Error that ended the refresh early, if there was one.
     pub(super) error: Option<CoordinationError>,
 }
@@ -74,6 +79,7 @@ impl Cache {
             nodes: BTreeMap::new(),
             records: Records::default(),
             went_back: false,
+            identity: None,
             own: None,
             home,
             last_known: BTreeMap::new(),
@@ -95,6 +101,7 @@ impl Cache {
 
         self.stale.extend([
             CacheKey::Outdated,
+            CacheKey::Identity,
             CacheKey::Desired,
             CacheKey::Shards,
             CacheKey::Nodes,
@@ -112,6 +119,17 @@ impl Cache {
         }
     }
 
+    /// Returns the path of a record that contradicts this node's registration, if there is one. The
+    /// last refresh must have succeeded.
+    pub(super) fn lost_record(&self, own: &Registration, cluster: Option<u64>) -> Option<String> {
+        let Content { node, nodes, identity, .. } = &self.content;
+        if nodes.get(node) != Some(own) {
+            return Some(registry::node_path(*node));
+        }
+        (*identity != cluster)
+            .then(|| format!("{} or {}", registry::CLUSTER, registry::FORMAT_PATH))
+    }
+
     pub(super) fn on_changed(&mut self, path: &str) {
         if path == registry::SHARDS {
             self.stale.insert(CacheKey::Shards);
@@ -119,6 +137,8 @@ impl Cache {
             self.stale.insert(CacheKey::Desired);
         } else if path == registry::OUTDATED {
             self.stale.insert(CacheKey::Outdated);
+        } else if path == registry::CLUSTER || path == registry::FORMAT_PATH {
+            self.stale.insert(CacheKey::Identity);
         } else if path == registry::NODES {
             self.stale.insert(CacheKey::Nodes);
         } else if let Some(shard) = registry::shard_of(path) {
@@ -195,7 +215,7 @@ impl Cache {
         let refresh = Refresh {
             content: self.content.clone(),
             unread: std::mem::take(&mut self.stale),
-            is_unreadable: false,
+            unreadable: Vec::new(),
             error: None,
         };
         refresh.run(session)
@@ -263,11 +283,11 @@ impl Refresh {
     async fn run(mut self, session: Arc<dyn Session>) -> Self {
         while let Some(key) = self.unread.first().copied() {
             match self.content.read(session.as_ref(), key, &mut self.unread).await {
-                Ok(()) if key == CacheKey::Outdated => {}
+                Ok(()) if key <= CacheKey::Identity => {}
                 Ok(()) => self.content.is_new = false,
                 // The entry stays unreadable until it changes, and then its watch fires. The other
                 // entries are valid.
-                Err(CoordinationError::Unreadable) => self.is_unreadable = true,
+                Err(CoordinationError::Unreadable) => self.unreadable.push(key),
                 Err(error) => {
                     self.error = Some(error);
                     break;
@@ -275,6 +295,18 @@ impl Refresh {
             }
 
             self.unread.remove(&key);
+        }
+
+        // The entries were read at different times, so only a reading of all proves the damage (R34).
+        if self.error.is_none() && self.content.records.are_torn() {
+            match read_records(session.as_ref()).await {
+                Ok((_, records)) => self.content.went_back |= records.are_torn(),
+                Err(CoordinationError::Unreadable) => {}
+                Err(error) => {
+                    self.unread.insert(CacheKey::Shards);
+                    self.error = Some(error);
+                }
+            }
         }
         self
     }
@@ -302,6 +334,15 @@ impl Content {
     ) -> Result<(), CoordinationError> {
         match key {
             CacheKey::Outdated => self.went_back |= registry::is_outdated(session).await?,
+            CacheKey::Identity => {
+                let found =
+                    futures::try_join!(registry::has_format(session), registry::cluster(session));
+                self.identity = match found {
+                    Ok((has_format, cluster)) => cluster.value.filter(|_| has_format),
+                    Err(CoordinationError::Newer(_) | CoordinationError::Unreadable) => None,
+                    Err(error) => return Err(error),
+                };
+            }
             CacheKey::Desired => {
                 let (_, desired) = registry::desired(session).await?;
                 self.went_back |= desired.position() < self.records.desired.position();
@@ -327,9 +368,11 @@ impl Content {
                 unread.extend(new.map(CacheKey::Node));
             }
             CacheKey::Node(node) => {
-                let old = match registry::registration(session, node).await? {
-                    Some(registration) => self.nodes.insert(node, registration),
-                    None => self.nodes.remove(&node),
+                let old = match registry::registration(session, node).await {
+                    Ok(Some(registration)) => self.nodes.insert(node, registration),
+                    // The node replaces a registration that someone else has changed.
+                    Ok(None) | Err(CoordinationError::Unreadable) => self.nodes.remove(&node),
+                    Err(error) => return Err(error),
                 };
                 self.last_known.extend(old.map(|registration| (node, registration.address)));
             }
@@ -349,7 +392,8 @@ impl Content {
         };
 
         let known = self.records.shards.get(&shard);
-        self.went_back |= known.is_some_and(|known| (record.epoch, revision) < known.position());
+        let found = Revised { revision, record: record.clone() };
+        self.went_back |= known.is_some_and(|known| found.is_behind(known));
 
         // R40: the known address may be that of the process on the earlier disk.
         for node in record.replaced_since(known.map(|known| &known.record)) {
@@ -377,7 +421,7 @@ impl Content {
             .filter(|other| *other != shard && !self.records.shards.contains_key(other));
         unread.extend(unknown.map(CacheKey::Shard));
 
-        self.records.shards.insert(shard, Revised { revision, record });
+        self.records.shards.insert(shard, found);
         Ok(())
     }
 }

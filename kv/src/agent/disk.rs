@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 
 use kv_core::{NodeId, ShardId, Version};
 
-use crate::coordination::registry::{self, DiskRecord};
+use crate::coordination::registry::{self, DiskRecord, Found};
 use crate::coordination::{Change, CoordinationError, Session};
 use crate::data_dir::DiskIdentity;
 use crate::wal::{DurableLog, LogPosition};
@@ -84,23 +84,25 @@ pub(super) async fn compare(
     disk: &Disk,
     home: Option<ShardId>,
 ) -> Result<Comparison, CoordinationError> {
-    let shard = registry::shard_with(session, node).await?;
-    let recorded = registry::disk(session, node).await?;
-    let own_record = recorded.filter(|(_, record)| record.disk == identity.id);
-    let home = shard.or(home).or(own_record.and_then(|(_, record)| record.shard).map(ShardId));
+    let member_of = registry::shard_with(session, node).await?;
+    let shard = member_of.as_ref().map(|record| record.shard);
+    let Found { version, value: recorded } =
+        registry::find::<DiskRecord>(session, &registry::disk_path(node)).await?;
+    let own_record = recorded.filter(|record| record.disk == identity.id);
+    let home = shard.or(home).or(own_record.and_then(|record| record.shard).map(ShardId));
 
-    let losses = match shard {
-        Some(shard) => registry::losses(session, shard).await?.1.len() as u64,
+    let losses = match &member_of {
+        Some(record) => registry::loss_count(session, record).await?,
         // A former member keeps its old count, so that it cannot return after a later loss.
-        None => own_record.map_or(identity.losses, |(_, record)| record.losses),
+        None => own_record.map_or(identity.losses, |record| record.losses),
     };
 
     let end = disk.found_end.unwrap_or_else(|| disk.log.end());
     let is_own = |record: &DiskRecord| (record.disk, record.losses) == (identity.id, losses);
     let is_ahead = |record: &DiskRecord| record.end > end && !disk.sent_ends.contains(&record.end);
     let finding = match &recorded {
-        Some((_, record)) if is_own(record) && is_ahead(record) => Finding::DataLost,
-        Some((_, record)) if is_own(record) => {
+        Some(record) if is_own(record) && is_ahead(record) => Finding::DataLost,
+        Some(record) if is_own(record) => {
             if identity.losses < losses && !record.is_repairing {
                 Finding::LossAccepted
             } else {
@@ -114,7 +116,6 @@ pub(super) async fn compare(
         None => Finding::Intact,
     };
 
-    let version = recorded.map(|(version, _)| version);
     Ok(Comparison { finding, shard, home, version, losses })
 }
 
@@ -132,6 +133,14 @@ pub(super) struct RegisteredDisk {
     pub(super) is_loss_accepted: bool,
 }
 
+/// What a lease write does for the record of the disk.
+pub(super) struct DiskChange {
+    /// `None` if the record is up to date.
+    pub(super) change: Option<Change>,
+    /// Whether the record was gone, or was not that of this disk.
+    pub(super) was_lost: bool,
+}
+
 impl RegisteredDisk {
     /// Returns the record that describes the disk now.
     pub(super) fn record(&self) -> DiskRecord {
@@ -144,25 +153,28 @@ impl RegisteredDisk {
         }
     }
 
-    /// Reads the record if it is not known. Returns the change that updates it, if it is out of
-    /// date.
+    /// Reads the record if it is not known, and returns what has to be written.
     ///
     /// # Errors
-    /// Errors of the session. `Conflict` if another disk is recorded.
+    /// Errors of the session.
     pub(super) async fn change(
         &mut self,
         session: &dyn Session,
-    ) -> Result<Option<Change>, CoordinationError> {
+    ) -> Result<DiskChange, CoordinationError> {
         let (version, known) = match self.recorded {
             Some(recorded) => recorded,
             None => {
-                let recorded = registry::disk(session, self.node).await?;
-                recorded.ok_or(CoordinationError::Conflict)?
+                let path = registry::disk_path(self.node);
+                let Found { version, value } = registry::find::<DiskRecord>(session, &path).await?;
+                let own =
+                    value.filter(|known| known.disk == self.id && known.losses >= self.losses);
+                let Some(recorded) = version.zip(own) else {
+                    let change = Some(registry::set_disk(self.node, version, &self.record()));
+                    return Ok(DiskChange { change, was_lost: true });
+                };
+                recorded
             }
         };
-        if known.disk != self.id {
-            return Err(CoordinationError::Conflict);
-        }
 
         self.is_loss_accepted = known.losses > self.losses && !known.is_repairing;
         self.losses = known.losses;
@@ -173,6 +185,6 @@ impl RegisteredDisk {
         let record = if self.is_loss_accepted { known } else { self.record() };
         self.recorded = Some((version, record));
         let change = registry::set_disk(self.node, Some(version), &record);
-        Ok((record != known).then_some(change))
+        Ok(DiskChange { change: (record != known).then_some(change), was_lost: false })
     }
 }

@@ -10,26 +10,30 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kv_core::migration::EndedMigration;
 use kv_core::placement::{self, PlacementMode};
-use kv_core::{Fencing, NodeId, ObservedRecord, SetResult, ShardRecord};
+use kv_core::{Fencing, NodeId, ObservedRecord, SetResult, ShardRecord, WriterRecord};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::cache::{Cache, Refresh};
+use super::cache::{Cache, CacheKey, Refresh};
 use super::channels::{AgentChannels, CloseReply};
-use super::disk::RegisteredDisk;
+use super::failures::Failures;
 use super::lock::{LockRequest, Step};
+use super::renewal::{OwnRecords, RenewalError};
+use super::writer_lease::{self, WriterLease};
 use super::{
     AgentEvent, AgentState, Command, RENEW_AFTER_PERCENT, Request, check_settings, lease_duration,
-    lease_renewal_interval,
 };
 use crate::config::{ClusterConfig, NodeConfig};
+use crate::coordination::lease::{self, LeaseRecord};
 use crate::coordination::lock::LockPosition;
 use crate::coordination::records::Revised;
+use crate::coordination::registry::{Found, Registration};
 use crate::coordination::snapshot::Snapshot;
-use crate::coordination::{CoordinationError, LeaseProof, Session, SessionEvent, lock, registry};
+use crate::coordination::{CoordinationError, Session, SessionEvent, lock, registry};
 use crate::data_dir;
 use crate::environment::Environment;
 use crate::error::Mismatch;
+use crate::operator::CommandError;
 
 /// Polls per session timeout, at which unfinished work is tried again.
 const POLLS_PER_TIMEOUT: u32 = 2;
@@ -44,6 +48,8 @@ const RETRIES_PER_TIMEOUT: u32 = 8;
 pub(super) enum SessionEnd {
     Expired,
     Closed(CloseReply),
+    /// The node's record with this path is gone or was changed, so the node must register again.
+    RecordLost(String),
     /// The disk has failed, so the node must stop.
     DiskFailed,
     /// The node contradicts its cluster, so it must stop.
@@ -53,19 +59,17 @@ pub(super) enum SessionEnd {
 /// The result of a call that ran beside the loop.
 enum CallResult {
     Refreshed(Box<Refresh>),
-    LeaseWritten {
-        /// Time at which the write was sent, on the node's own clock.
-        sent_at: Duration,
-        /// The disk with its updated record.
-        result: Result<RegisteredDisk, CoordinationError>,
-    },
+    /// The time at which the write was sent, on the node's own clock, and the updated records.
+    LeaseWritten(Result<(Duration, Box<OwnRecords>), CoordinationError>),
+    WriterLeaseRead(WriterRecord, Result<Found<LeaseRecord>, CoordinationError>),
+    WriterLeaseRevoked(WriterRecord, Result<(), CoordinationError>),
     /// A write to the data directory has ended.
     Stored,
     Set(SetResult),
     Entered(Lock, Result<LockPosition, CoordinationError>),
     Left(Lock, Result<(), CoordinationError>),
-    Placed,
-    Reconciled,
+    Placed(Result<(), CoordinationError>),
+    Reconciled(Result<(), CommandError>),
     /// The warnings about failure domains.
     DomainsChecked(Result<Vec<String>, CoordinationError>),
     Ended(SessionEnd),
@@ -103,12 +107,6 @@ impl Renewal {
     }
 }
 
-/// An acknowledged lease write of the session. Times are on the node's own clock.
-struct LeaseWrite {
-    sent_at: Duration,
-    answered_at: Duration,
-}
-
 type Call = Pin<Box<dyn Future<Output = CallResult> + Send>>;
 
 pub(super) struct SessionLoop<'a> {
@@ -132,14 +130,17 @@ pub(super) struct SessionLoop<'a> {
     notified: Option<ObservedRecord>,
 
     renewal: Renewal,
-    /// The lease write that the next one proves, if a reply alone does not.
-    unproven_write: Option<LeaseWrite>,
+    own: OwnRecords,
+    /// Paths of own records that may have changed since the last lease write began.
+    doubted: BTreeSet<String>,
+    /// The lease of the own shard's writer, if that is another session.
+    writer_lease: Option<WriterLease>,
+    /// Whether a [`Command::Read`] waits for the end of that lease.
+    is_answer_held: bool,
+    failures: Failures,
 
-    disk: RegisteredDisk,
     /// Number of accepted data losses that is stored on the disk.
     stored_losses: u64,
-    /// Whether the record of the disk has to be read, since an operator may have changed it.
-    must_read_disk: bool,
     /// Whether a write to the data directory is in progress.
     is_storing: bool,
 
@@ -181,7 +182,7 @@ impl<'a> SessionLoop<'a> {
         environment: &'a Environment,
         channels: &'a AgentChannels,
         session: Arc<dyn Session>,
-        disk: RegisteredDisk,
+        own: OwnRecords,
         cache: &'a mut Cache,
     ) -> Self {
         let now = Instant::now();
@@ -204,10 +205,12 @@ impl<'a> SessionLoop<'a> {
             poll_count: 0,
             notified: None,
             renewal: Renewal::DueAt(now),
-            unproven_write: None,
-            stored_losses: disk.losses,
-            disk,
-            must_read_disk: false,
+            stored_losses: own.disk.losses,
+            own,
+            doubted: BTreeSet::new(),
+            writer_lease: None,
+            is_answer_held: false,
+            failures: Failures::new(timeout),
             is_storing: false,
             election: None,
             coordinator: LockRequest::new(coordinator_lock, pause, timeout),
@@ -236,7 +239,7 @@ impl<'a> SessionLoop<'a> {
                     Some(Request::Command(command)) => self.on_command(command),
                 },
                 event = session.event() => match event {
-                    SessionEvent::Expired => return self.on_expired(),
+                    SessionEvent::Expired => return self.end(SessionEnd::Expired),
                     SessionEvent::Changed { path } => self.on_changed(&path),
                     SessionEvent::Connected => {
                         self.channels.set_state(AgentState::Registered(session.id()));
@@ -247,10 +250,11 @@ impl<'a> SessionLoop<'a> {
                         self.channels.set_state(AgentState::Disconnected(session.id()));
                     }
                 },
-                Some(done) = self.calls.next() => match done {
-                    CallResult::Ended(ended) => return ended,
-                    done => self.on_done(done),
-                },
+                Some(done) = self.calls.next() => {
+                    if let Err(ended) = self.on_done(done) {
+                        return self.end(ended);
+                    }
+                }
                 () = tokio::time::sleep_until(wake_at) => {}
             }
         }
@@ -277,6 +281,7 @@ impl<'a> SessionLoop<'a> {
             self.refresh();
         }
 
+        self.drive_writer_lease(now);
         self.drive_lock(Lock::Election, now);
         self.drive_lock(Lock::Coordinator, now);
     }
@@ -291,7 +296,9 @@ impl<'a> SessionLoop<'a> {
     fn wake_at(&self) -> Instant {
         let election = self.election.as_ref().and_then(LockRequest::next_at);
         let refresh = self.wants_refresh().then_some(self.refresh_at);
-        [election, self.coordinator.next_at(), refresh, self.renewal.due_at()]
+        let writer_lease =
+            self.writer_lease.as_ref().and_then(|lease| lease.next_at(Instant::now()));
+        [election, self.coordinator.next_at(), refresh, writer_lease, self.renewal.due_at()]
             .into_iter()
             .flatten()
             .fold(self.next_poll, Instant::min)
@@ -306,14 +313,14 @@ impl<'a> SessionLoop<'a> {
     }
 
     /// Ends the session. Calls in progress end with it, but every command gets its reply.
-    fn on_expired(self) -> SessionEnd {
+    fn end(self, why: SessionEnd) -> SessionEnd {
         for _ in 0..self.sets_in_flight {
             self.channels.notify(AgentEvent::Set(SetResult::Unknown));
         }
         if self.election.is_some_and(|queue| queue.is_waiting()) {
             self.channels.notify(AgentEvent::Lock(false));
         }
-        SessionEnd::Expired
+        why
     }
 
     /// Returns the queue of the own shard's lock. None without a shard, or while the node leaves
@@ -381,28 +388,45 @@ impl<'a> SessionLoop<'a> {
     fn on_changed(&mut self, path: &str) {
         self.cache.on_changed(path);
         self.coordinator.on_changed(path);
+        if self.own.is_watched(path) {
+            self.doubted.insert(path.to_owned());
+        }
+        if let Some(lease) = &mut self.writer_lease {
+            lease.on_changed(path);
+        }
         if let Some(queue) = &mut self.election {
             queue.on_changed(path);
         }
     }
 
-    fn on_done(&mut self, done: CallResult) {
+    /// Takes the result of a call. An error ends the session.
+    fn on_done(&mut self, done: CallResult) -> Result<(), SessionEnd> {
         let now = Instant::now();
         match done {
-            CallResult::Refreshed(refresh) => self.on_refreshed(*refresh, now),
-            CallResult::LeaseWritten { sent_at, result } => {
-                self.on_lease_written(sent_at, result, now)
+            CallResult::Refreshed(refresh) => self.on_refreshed(*refresh, now)?,
+            CallResult::LeaseWritten(result) => self.on_lease_written(result, now),
+            CallResult::WriterLeaseRead(writer, found) => {
+                self.failures.note("read the writer's lease", found.as_ref().err());
+                self.change_writer_lease(writer, |lease| lease.on_read(found, now));
+            }
+            CallResult::WriterLeaseRevoked(writer, result) => {
+                self.failures.note("end the writer's lease", result.as_ref().err());
+                self.change_writer_lease(writer, |lease| lease.on_revoked(result, now));
             }
             CallResult::Set(result) => {
                 self.sets_in_flight -= 1;
+                let error = (result == SetResult::Unknown).then_some(CoordinationError::Unknown);
+                self.failures.note("change the shard's record", error.as_ref());
                 self.channels.notify(AgentEvent::Set(result));
             }
             CallResult::Entered(lock, position) => {
+                self.failures.note("request a lock", position.as_ref().err());
                 if let Some(queue) = self.queue(lock) {
                     queue.on_entered(position, now);
                 }
             }
             CallResult::Left(lock, result) => {
+                self.failures.note("release a lock", result.as_ref().err());
                 if let Some(queue) = self.queue(lock) {
                     queue.on_left(result, now);
                 }
@@ -411,61 +435,57 @@ impl<'a> SessionLoop<'a> {
                 self.is_storing = false;
                 self.store_changes();
             }
-            CallResult::Reconciled => self.is_reconciling = false,
+            CallResult::Reconciled(result) => {
+                self.failures.note("carry out the requests of operators", result.as_ref().err());
+                self.is_reconciling = false;
+            }
             CallResult::DomainsChecked(Ok(warnings)) => self.log_domain_warnings(warnings),
             CallResult::DomainsChecked(Err(_)) => self.must_check_domains = true,
-            CallResult::Ended(_) => unreachable!("it ends the loop"),
-            CallResult::Placed => {
+            CallResult::Ended(ended) => return Err(ended),
+            CallResult::Placed(result) => {
+                self.failures.note("create the shards", result.as_ref().err());
                 self.coordinator.release();
                 self.cache.invalidate_all();
             }
         }
+        Ok(())
     }
 
     fn on_lease_written(
         &mut self,
-        sent_at: Duration,
-        result: Result<RegisteredDisk, CoordinationError>,
+        result: Result<(Duration, Box<OwnRecords>), CoordinationError>,
         now: Instant,
     ) {
         let timeout = self.session.timeout();
-        match result {
-            Ok(disk) => self.on_recorded(disk),
-            Err(_) => {
-                self.disk.recorded = None; // The write may have happened, or may still happen.
-                self.renewal = Renewal::DueAt(now + timeout / RETRIES_PER_TIMEOUT);
-                return;
-            }
-        }
+        self.failures.note("renew the lease", result.as_ref().err());
+        let Ok((sent_at, own)) = result else {
+            self.own.forget_versions();
+            self.renewal = Renewal::DueAt(now + timeout / RETRIES_PER_TIMEOUT);
+            return;
+        };
 
-        self.renewal = Renewal::DueAt(now + timeout * RENEW_AFTER_PERCENT / 100);
-        if let Some(kept_from) = self.kept_from(sent_at) {
-            let drift = self.config.timing.clock_drift_ppm_max;
-            let until = kept_from + lease_duration(timeout, drift);
-            let session = self.session.id();
-            self.channels.notify(AgentEvent::Lease { session, until });
-        }
-    }
-
-    /// Stores the recorded disk. Its record may show that an operator has accepted a data loss.
-    fn on_recorded(&mut self, disk: RegisteredDisk) {
-        self.disk = disk;
-        if self.disk.is_loss_accepted {
+        // The record of the disk may show that an operator has accepted a data loss.
+        self.own = *own;
+        if self.own.disk.is_loss_accepted {
             self.channels.notify(AgentEvent::LossAccepted);
         }
         self.store_changes();
+
+        self.renewal = Renewal::DueAt(now + timeout * RENEW_AFTER_PERCENT / 100);
+        let until = sent_at + lease_duration(self.own.term, self.config.timing.clock_drift_ppm_max);
+        self.channels.notify(AgentEvent::Lease { session: self.session.id(), until });
     }
 
     /// Stores the newest records, and the number of accepted data losses that the disk has seen.
     /// One write is in progress at a time.
     fn store_changes(&mut self) {
-        let losses = (self.disk.losses != self.stored_losses).then_some(self.disk.losses);
+        let losses = Some(self.own.disk.losses).filter(|losses| *losses != self.stored_losses);
         if self.is_storing || (losses.is_none() && !self.channels.stored.has_changes()) {
             return;
         }
 
         self.is_storing = true;
-        self.stored_losses = self.disk.losses;
+        self.stored_losses = self.own.disk.losses;
 
         let file_system = self.environment.file_system.clone();
         let stored = self.channels.stored.clone();
@@ -478,40 +498,19 @@ impl<'a> SessionLoop<'a> {
         });
     }
 
-    /// Returns the time from which the service keeps the session for its timeout, given a write
-    /// sent at `sent_at` and acknowledged now.
-    fn kept_from(&mut self, sent_at: Duration) -> Option<Duration> {
-        if self.environment.coordination.lease_proof() == LeaseProof::Write {
-            return Some(sent_at);
-        }
-
-        let answered_at = self.environment.clock.now();
-        let write = LeaseWrite { sent_at, answered_at };
-        let drift = self.config.timing.clock_drift_ppm_max;
-        let apart = lease_renewal_interval(self.session.timeout(), drift);
-
-        // The interval counts from the reply to the previous write, which may have reached the
-        // service just before that reply.
-        match &self.unproven_write {
-            // This write came too early to prove the previous one.
-            Some(before) if sent_at < before.answered_at + apart => None,
-            _ => self.unproven_write.replace(write).map(|before| before.sent_at),
-        }
-    }
-
-    fn on_refreshed(&mut self, refresh: Refresh, now: Instant) {
+    fn on_refreshed(&mut self, refresh: Refresh, now: Instant) -> Result<(), SessionEnd> {
         let purpose = self.running_refresh.take();
         let failed = refresh.error.is_some();
-        if refresh.is_unreadable && self.cache.is_new() {
-            let refused = AgentState::Refused(CoordinationError::Unreadable);
-            self.channels.set_state(refused);
-        }
+        self.failures.note("read the cluster's records", refresh.error.as_ref());
+        self.on_unreadable(&refresh.unreadable)?;
 
         let has_changed = self.cache.learn(refresh);
         self.must_reconcile |= has_changed;
         self.must_check_domains |= has_changed;
         if failed {
             self.refresh_at = now + self.session.timeout() / RETRIES_PER_TIMEOUT;
+        } else {
+            self.check_registration()?;
         }
 
         // The driver needs the addresses before the record (R40).
@@ -522,12 +521,82 @@ impl<'a> SessionLoop<'a> {
         if asked && !is_answer {
             self.next_refresh = Purpose::AnswerRead;
         }
-        if is_answer || self.notified.as_ref() != self.cache.own() {
-            self.notify_record();
-        }
+        self.is_answer_held |= is_answer;
+        self.follow_writer();
+        self.notify_record();
 
         self.store_changes();
         self.consider_placement();
+        Ok(())
+    }
+
+    /// Handles records that cannot be read. The node needs that of its own shard, and continues
+    /// with what it knows of the others.
+    fn on_unreadable(&self, keys: &[CacheKey]) -> Result<(), SessionEnd> {
+        for key in keys {
+            match (*key, self.cache.own_shard()) {
+                (CacheKey::Shard(shard), Some(own)) if shard == own => {
+                    return Err(SessionEnd::RecordLost(registry::shard_path(shard)));
+                }
+                _ if self.cache.is_new() => {
+                    self.channels.set_state(AgentState::Refused(CoordinationError::Unreadable));
+                }
+                _ => tracing::warn!(record = ?key, "{}", CoordinationError::Unreadable),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the node is still registered as it has registered itself.
+    fn check_registration(&self) -> Result<(), SessionEnd> {
+        let own =
+            Registration { session: self.session.id(), address: self.config.advertise.clone() };
+        let lost = self.cache.lost_record(&own, *self.channels.joined.borrow());
+        lost.map_or(Ok(()), |path| Err(SessionEnd::RecordLost(path)))
+    }
+
+    /// Follows the lease of the writer that the own shard's record names.
+    fn follow_writer(&mut self) {
+        let own = self.cache.own().filter(|own| own.record.fencing == Fencing::Epoch);
+        let writer = own.and_then(|own| own.record.writer);
+        let Some(writer) = writer.filter(|writer| writer.session != self.session.id()) else {
+            self.writer_lease = None;
+            return;
+        };
+
+        let pause = self.session.timeout() / RETRIES_PER_TIMEOUT;
+        self.writer_lease.take_if(|lease| lease.writer() != writer);
+        let lease =
+            self.writer_lease.get_or_insert_with(|| WriterLease::new(writer, self.own.term, pause));
+        lease.set_registered(own.is_some_and(|own| own.writer_session == Some(writer.session)));
+    }
+
+    fn drive_writer_lease(&mut self, now: Instant) {
+        let Some(lease) = &mut self.writer_lease else { return };
+        let writer = lease.writer();
+        let Some(step) = lease.next(now) else { return };
+
+        let session = self.session.clone();
+        match step {
+            writer_lease::Step::Read => self.call(async move {
+                CallResult::WriterLeaseRead(
+                    writer,
+                    lease::read(session.as_ref(), writer.node).await,
+                )
+            }),
+            writer_lease::Step::Revoke(change) => self.call(async move {
+                CallResult::WriterLeaseRevoked(writer, session.multi(vec![change]).await.map(drop))
+            }),
+            writer_lease::Step::Ended => self.notify_record(),
+        }
+    }
+
+    /// Passes the result of a call to the writer's lease, unless the writer has changed since.
+    fn change_writer_lease(&mut self, writer: WriterRecord, change: impl FnOnce(&mut WriterLease)) {
+        if let Some(lease) = self.writer_lease.as_mut().filter(|lease| lease.writer() == writer) {
+            change(lease);
+            self.notify_record();
+        }
     }
 
     fn publish_cluster(&self) {
@@ -539,15 +608,24 @@ impl<'a> SessionLoop<'a> {
         });
     }
 
-    /// Sends the record of the own shard to the driver, if there is one.
+    /// Sends the record of the own shard to the driver, if it has changed or was asked for. A
+    /// record that would start an election waits for the end of the writer's lease (R12).
     fn notify_record(&mut self) {
         let Some(own) = self.cache.own() else { return };
+        let is_due = self.is_answer_held || self.notified.as_ref() != Some(own);
+        if !is_due || self.writer_lease.as_ref().is_some_and(WriterLease::outlasts_registration) {
+            return;
+        }
+
+        self.is_answer_held = false;
         let previous = self.notified.replace(own.clone());
         self.channels.notify(AgentEvent::Shard(own.clone()));
 
         // An operator who accepts a loss also changes the record of the disk.
         let loss_epoch = previous.map(|seen| seen.record.loss_epoch).unwrap_or_default();
-        self.must_read_disk |= loss_epoch != own.record.loss_epoch;
+        if loss_epoch != own.record.loss_epoch {
+            self.doubted.insert(registry::disk_path(self.config.id));
+        }
     }
 
     /// Requests the lock for the creation of the shards, if there are no shards and enough nodes.
@@ -581,8 +659,7 @@ impl<'a> SessionLoop<'a> {
             self.is_reconciling = true;
             self.call(async move {
                 // After a failure, the next poll or the next change leads to another attempt.
-                let _ = commands.reconcile(mode, &lost).await;
-                CallResult::Reconciled
+                CallResult::Reconciled(commands.reconcile(mode, &lost).await)
             });
         }
     }
@@ -627,35 +704,21 @@ impl<'a> SessionLoop<'a> {
     fn renew_lease(&mut self) {
         self.renewal = Renewal::InFlight;
 
-        let mut disk = self.disk.clone();
-        disk.shard = self.cache.own_shard().or(disk.shard);
-        if std::mem::take(&mut self.must_read_disk) {
-            disk.recorded = None;
+        for path in std::mem::take(&mut self.doubted) {
+            self.own.doubt(&path);
         }
+        let mut own = Box::new(self.own.clone());
+        own.disk.shard = self.cache.own_shard().or(own.disk.shard);
 
         let session = self.session.clone();
         let clock = self.environment.clock.clone();
         let report = self.channels.report.borrow().clone();
         self.call(async move {
-            let change = disk.change(session.as_ref()).await;
-
-            // Taken before the write is sent, so the service receives it later than this (R16).
-            let sent_at = clock.now();
-            let written = match change {
-                Ok(change) => {
-                    registry::renew_lease(session.as_ref(), disk.node, report.as_ref(), change)
-                        .await
-                }
-                Err(error) => Err(error),
-            };
-
-            let result = written.map(|version| {
-                if let (Some(version), Some((known_version, _))) = (version, &mut disk.recorded) {
-                    *known_version = version;
-                }
-                disk
-            });
-            CallResult::LeaseWritten { sent_at, result }
+            match own.renew(session.as_ref(), clock.as_ref(), report.as_ref()).await {
+                Ok(sent_at) => CallResult::LeaseWritten(Ok((sent_at, own))),
+                Err(RenewalError::Failed(error)) => CallResult::LeaseWritten(Err(error)),
+                Err(RenewalError::Lost(path)) => CallResult::Ended(SessionEnd::RecordLost(path)),
+            }
         });
     }
 
@@ -727,8 +790,7 @@ impl<'a> SessionLoop<'a> {
                     let config = self.config.cluster.clone();
                     self.call(async move {
                         // The shards are read again whatever the result is.
-                        let _ = place(session.as_ref(), &config).await;
-                        CallResult::Placed
+                        CallResult::Placed(place(session.as_ref(), &config).await)
                     });
                 }
             }

@@ -12,12 +12,16 @@ use tokio::time::Instant;
 use super::cache::Cache;
 use super::channels::{AgentChannels, CloseReply};
 use super::disk::{self, Disk, Finding, RegisteredDisk};
+use super::failures::Failures;
+use super::identity::{self, Joined};
+use super::renewal::OwnRecords;
 use super::session::{SessionEnd, SessionLoop};
-use super::{AgentEvent, AgentState, Command, Request, mismatch};
+use super::{AgentEvent, AgentState, Command, Request, lease_term, mismatch};
 use crate::config::NodeConfig;
+use crate::coordination::lease::{self, LeaseRecord};
 use crate::coordination::registry::{self, Registered};
 use crate::coordination::{CoordinationError, Session, SessionEvent};
-use crate::data_dir::{self, DiskIdentity};
+use crate::data_dir::{self, DataDirError, DiskIdentity};
 use crate::environment::Environment;
 use crate::error::Mismatch;
 
@@ -44,6 +48,8 @@ pub(super) async fn run(
     let nodes_needed = usize::from(config.cluster.shards) * config.cluster.replication_factor;
     let mut cache = Cache::new(config.id, channels.stored.known().home, nodes_needed);
 
+    let mut last_session = None;
+
     let closed = loop {
         channels.set_state(AgentState::Connecting);
         let opening = Opening {
@@ -51,6 +57,7 @@ pub(super) async fn run(
             environment: &environment,
             disk: &mut disk,
             channels: &channels,
+            last_session,
         };
         let opening = opening.run(&mut rng);
         let opened = without_session(&mut requests, &channels, opening).await;
@@ -62,6 +69,7 @@ pub(super) async fn run(
         channels.set_state(AgentState::Registered(session.id()));
         channels.notify(AgentEvent::Session(Some(session.id())));
 
+        last_session = Some(session.id());
         cache.forget();
         let serving = SessionLoop::new(
             &config,
@@ -85,14 +93,26 @@ pub(super) async fn run(
                 break None;
             }
             SessionEnd::Expired => channels.notify(AgentEvent::Session(None)),
+            SessionEnd::RecordLost(path) => {
+                tracing::warn!(
+                    node = config.id.0,
+                    "the record {path} is gone or was changed; the node registers again"
+                );
+                channels.set_state(AgentState::Connecting);
+                channels.notify(AgentEvent::Session(None));
+
+                let ending = end(session.as_ref(), config.id, &cache);
+                if let Err(closed) = without_session(&mut requests, &channels, ending).await {
+                    break closed;
+                }
+            }
             SessionEnd::DiskFailed => {
-                // The session ends by its timeout: until the node has stopped, it may rely on its
-                // lease (R16).
                 channels.set_state(AgentState::NoDir);
                 break None;
             }
             SessionEnd::Closed(closed) => {
-                session.close().await;
+                channels.set_state(AgentState::Connecting);
+                end(session.as_ref(), config.id, &cache).await;
                 break closed;
             }
         }
@@ -102,6 +122,17 @@ pub(super) async fn run(
         // The caller may have stopped waiting.
         let _ = closed.send(());
     }
+}
+
+/// Ends a session at once, best effort. A writer gives its lease up first, so that the election
+/// does not wait for it.
+async fn end(session: &dyn Session, node: NodeId, cache: &Cache) {
+    let writer = cache.own().and_then(|own| own.record.writer);
+    if writer.is_some_and(|writer| writer.session == session.id()) {
+        // If this fails, the lease ends after its term.
+        let _ = tokio::time::timeout(session.timeout() / 4, lease::give_up(session, node)).await;
+    }
+    session.close().await;
 }
 
 /// Waits for a future that runs without a session. Meanwhile, answers the commands that need a
@@ -162,11 +193,13 @@ struct Opening<'a> {
     environment: &'a Environment,
     disk: &'a mut Disk,
     channels: &'a AgentChannels,
+    /// The session under which this process was registered last.
+    last_session: Option<SessionId>,
 }
 
 impl Opening<'_> {
     /// Opens a session and registers the node under it. Retries without limit.
-    async fn run(mut self, rng: &mut StdRng) -> (Box<dyn Session>, RegisteredDisk) {
+    async fn run(mut self, rng: &mut StdRng) -> (Box<dyn Session>, OwnRecords) {
         loop {
             let connect = self.environment.coordination.connect();
             let timeout = self.config.timing.session_timeout;
@@ -191,7 +224,7 @@ impl Opening<'_> {
         &mut self,
         session: &dyn Session,
         rng: &mut StdRng,
-    ) -> Option<RegisteredDisk> {
+    ) -> Option<OwnRecords> {
         if !self.join(session, rng).await || !self.matches(session).await {
             return None;
         }
@@ -211,8 +244,16 @@ impl Opening<'_> {
     /// joins this one. No node registers with data of another cluster: its entries would have
     /// versions that other entries have here.
     async fn join(&self, session: &dyn Session, rng: &mut StdRng) -> bool {
-        let service = match registry::cluster(session, rng.random()).await {
-            Ok(service) => service,
+        let Ok(joined) = self.joined().await else {
+            self.dir_failed();
+            return false;
+        };
+        let service = match identity::find(session, joined, rng.random()).await {
+            Ok(Some(service)) => service,
+            Ok(None) => {
+                self.channels.set_state(AgentState::Mismatch(Mismatch::NoClusterId));
+                return false;
+            }
             Err(error) => {
                 self.refuse(error);
                 return false;
@@ -234,6 +275,14 @@ impl Opening<'_> {
                 false
             }
         }
+    }
+
+    /// What the data directory knows of its cluster, if it has joined one.
+    async fn joined(&self) -> Result<Option<Joined>, DataDirError> {
+        let file_system = self.environment.file_system.as_ref();
+        let Some(cluster) = data_dir::cluster(file_system)? else { return Ok(None) };
+        let disk = data_dir::disk(file_system, self.disk_id(0)).await?.id;
+        Ok(Some(Joined { node: self.config.id, cluster, disk }))
     }
 
     /// Returns whether the node agrees with the records of its cluster.
@@ -261,8 +310,8 @@ impl Opening<'_> {
 
     /// Reports an error that retries do not fix.
     fn refuse(&self, error: CoordinationError) {
-        use CoordinationError::{Forbidden, Open, Unreadable};
-        if let Forbidden | Open | Unreadable = error {
+        use CoordinationError::{Forbidden, Newer, Open, Unreadable};
+        if let Forbidden | Newer(_) | Open | Unreadable = error {
             self.channels.set_state(AgentState::Refused(error));
         }
     }
@@ -270,18 +319,19 @@ impl Opening<'_> {
     /// Registers the node after its earlier session has ended. The agent ends that session itself
     /// only if its process used the same directory. Any other session may be alive and hold a
     /// lease.
-    async fn register(
-        &mut self,
-        session: &dyn Session,
-    ) -> Result<RegisteredDisk, CoordinationError> {
+    async fn register(&mut self, session: &dyn Session) -> Result<OwnRecords, CoordinationError> {
         let pause = session.timeout() / 4;
-        let earlier = data_dir::earlier_sessions(self.environment.file_system.as_ref());
+        let mut earlier = data_dir::earlier_sessions(self.environment.file_system.as_ref());
+        earlier.extend(self.last_session);
+        let mut failures = Failures::new(session.timeout());
         let mut taken_since: Option<(SessionId, Instant)> = None;
         let mut attempts = Attempts::default();
 
         loop {
             let retry_at = Instant::now() + pause; // A call that has timed out is repeated at once.
-            match self.try_to_register(session, &earlier, &mut attempts).await {
+            let answer = self.try_to_register(session, &earlier, &mut attempts).await;
+            failures.note("register", answer.as_ref().err());
+            match answer {
                 Ok((Registered::Yes, registered)) => return Ok(registered),
                 Ok((Registered::TakenBy(owner), _)) => {
                     let now = Instant::now();
@@ -315,14 +365,18 @@ impl Opening<'_> {
         session: &dyn Session,
         earlier: &[SessionId],
         attempts: &mut Attempts,
-    ) -> Result<(Registered, RegisteredDisk), CoordinationError> {
+    ) -> Result<(Registered, OwnRecords), CoordinationError> {
         let file_system = self.environment.file_system.as_ref();
         let mut identity =
             data_dir::disk(file_system, self.disk_id(0)).await.map_err(|_| self.dir_failed())?;
 
         let node = self.config.id;
         let home = self.channels.stored.known().home;
-        let domain = registry::set_domain(session, node, &self.config.domain()).await?;
+        let own_domain = self.config.domain();
+        let (domain, lease) = futures::try_join!(
+            registry::set_domain(session, node, &own_domain),
+            lease::read(session, node)
+        )?;
         let compared = disk::compare(session, node, identity, self.disk, home).await?;
         match compared.finding {
             Finding::Intact => {}
@@ -356,6 +410,10 @@ impl Opening<'_> {
         }
         changes.extend(domain);
 
+        let term = lease_term(session.timeout());
+        let own_lease = LeaseRecord::new(session.id(), term, lease.value, earlier);
+        changes.push(lease::write(node, lease.version, &own_lease));
+
         let address = &self.config.advertise;
         // The session is noted first, so that the next process can end it after a crash.
         data_dir::add_session(file_system, session.id()).map_err(|_| self.dir_failed())?;
@@ -379,7 +437,7 @@ impl Opening<'_> {
             self.mark_data_lost(session, attempts).await?;
         }
 
-        Ok((answer, registered))
+        Ok((answer, OwnRecords::new(registered, own_domain, term)))
     }
 
     /// Marks the log as one that may lack data, and gives the disk a new id.

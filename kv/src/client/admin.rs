@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use kv_core::placement::{Accepted, Command, Overview, RequestState};
+use kv_core::{NodeId, ShardId};
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::Client;
 use super::pool::Rpc;
+use super::{Client, ClientConfig};
 use crate::error::ClientError;
 use crate::wire::{command_to_proto, proto};
 
@@ -86,6 +87,45 @@ impl Client {
         Ok(Accepted { request, plan, warnings })
     }
 
+    /// Hands the writer's role to `to`, or to the member with the longest log. The shard may be
+    /// omitted if it is unambiguous. Returns the shard and its new writer.
+    ///
+    /// # Errors
+    /// Returns [`AdminError::Refused`] if no such member can take the role. After any other error,
+    /// the shard may have another writer than before.
+    pub async fn hand_over(
+        &mut self,
+        shard: Option<ShardId>,
+        to: Option<NodeId>,
+    ) -> Result<(ShardId, NodeId), AdminError> {
+        let message = proto::HandOverRequest {
+            shard: shard.map(|shard| shard.0),
+            to: to.map(|to| to.0),
+            is_forwarded: false,
+        };
+        let call = async |mut rpc: Rpc, request| rpc.hand_over(request).await;
+
+        let reply = self.operate(message, CallKind::Change, call).await?;
+        Ok((ShardId(reply.shard), NodeId(reply.writer)))
+    }
+
+    /// Passes a request for a hand-over to the writer, once.
+    pub(crate) async fn forward_hand_over(
+        &self,
+        writer: NodeId,
+        request: proto::HandOverRequest,
+    ) -> Result<proto::HandOverReply, tonic::Status> {
+        let not_sent = |error: ClientError| tonic::Status::aborted(error.to_string());
+        let address = self.address_of(writer).map_err(not_sent)?;
+        let call = async |mut rpc: Rpc, request| rpc.hand_over(request).await;
+
+        let ClientConfig { attempt_timeout, timeout, .. } = self.config;
+        self.pool
+            .operate(address, attempt_timeout, timeout, request, call)
+            .await
+            .map_err(not_sent)?
+    }
+
     /// Waits until a request is done, and returns the state of the cluster at that point. After an
     /// accepted loss, also waits for a writer. Calls `show` whenever what the request is waiting
     /// for changes.
@@ -149,6 +189,7 @@ impl Client {
         let connect_timeout = self.config.attempt_timeout;
         let reply_timeout = self.config.timeout / 2;
         let mut may_have_happened = false;
+        let mut answer: Option<String> = None;
 
         loop {
             let addresses = self.addresses_seeds_first();
@@ -172,9 +213,10 @@ impl Client {
                         _ if may_have_happened => return Err(AdminError::Unknown(reason)),
                         _ => return Err(AdminError::Refused(reason)),
                     }
-                    reason
+                    answer.insert(reason).clone()
                 }
-                Err(error) => error.to_string(),
+                // What a node has said explains more than a later node that is out of reach.
+                Err(error) => answer.clone().unwrap_or_else(|| error.to_string()),
             };
 
             self.admin_node += 1;

@@ -4,8 +4,17 @@ use std::sync::{Arc, OnceLock};
 
 use tonic::Status;
 
-use crate::credentials::{Credentials, direct, for_cluster};
+use crate::credentials::{Credentials, direct, for_cluster, forwarded};
 use crate::error::{ClientError, OtherCluster};
+
+/// Who finds the node of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    /// The client.
+    Direct,
+    /// The node that gets the request.
+    Forwarded,
+}
 
 /// The identity of a client. Its clones belong to the same cluster, which never changes.
 #[derive(Clone, Debug)]
@@ -30,6 +39,14 @@ impl Identity {
 
     pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
         direct(for_cluster(self.access.request(message), self.cluster()))
+    }
+
+    /// A request for a key, which the node may have to forward.
+    pub(super) fn routed<T>(&self, message: T, route: Route) -> tonic::Request<T> {
+        match route {
+            Route::Direct => self.request(message),
+            Route::Forwarded => forwarded(self.request(message)),
+        }
     }
 
     /// The error for a status with which a node of another cluster has refused a request.

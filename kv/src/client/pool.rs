@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::ClientConfig;
-use super::identity::Identity;
+use super::identity::{Identity, Route};
 use super::retry::RetryState;
 use super::stream::{RequestStream, StreamError};
 use crate::credentials::Credentials;
@@ -87,6 +87,7 @@ impl ConnectionPool {
     pub(super) async fn attempt(
         &self,
         address: &str,
+        route: Route,
         request: &Request,
         retry: &RetryState,
     ) -> Outcome<Reply> {
@@ -108,10 +109,12 @@ impl ConnectionPool {
         // From here on, the node may execute the request even if no reply arrives.
         let sent = async {
             match &connection.stream {
-                Some(stream) if !matches!(request, Request::Scan(_)) => {
+                Some(stream) if route == Route::Direct && !matches!(request, Request::Scan(_)) => {
                     send_over(stream, address, request, time).await
                 }
-                _ => call(&mut connection.client, &self.caller, address, request, time).await,
+                _ => {
+                    call(&mut connection.client, &self.caller, address, route, request, time).await
+                }
             }
         };
         let replied = tokio::time::timeout(time, sent).await;
@@ -130,8 +133,7 @@ impl ConnectionPool {
 
     /// Requests the cluster map and the status from an address.
     pub(super) async fn info(&self, address: &str, timeout: Duration) -> Result<Info, ClientError> {
-        self.request_info(address, timeout, proto::InfoRequest { digest: false, digest_at: None })
-            .await
+        self.request_info(address, timeout, proto::InfoRequest::default()).await
     }
 
     /// Like [`Self::info`], with a request that may also ask for a digest of the node's data.
@@ -317,6 +319,7 @@ async fn call(
     client: &mut KvClient<Channel>,
     caller: &Identity,
     address: &str,
+    route: Route,
     request: &Request,
     time: Duration,
 ) -> AttemptResult {
@@ -324,26 +327,27 @@ async fn call(
     let replied = match request.clone() {
         Request::Get { key, level, token, since } => {
             let request = wire::get_to_proto(key, level, token, since, deadline);
-            let reply = client.get(caller.request(request)).await;
+            let reply = client.get(caller.routed(request, route)).await;
             reply.map(|reply| wire::read_reply_from_proto(reply.into_inner()))
         }
         Request::Set { key, value } => {
             let request = wire::set_to_proto(key, value, deadline);
-            let reply = client.set(caller.request(request)).await;
+            let reply = client.set(caller.routed(request, route)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::Delete { key } => {
             let request = wire::delete_to_proto(key, deadline);
-            let reply = client.delete(caller.request(request)).await;
+            let reply = client.delete(caller.routed(request, route)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::WriteIf { key, value, condition } => {
             let request = wire::write_if_to_proto(key, value, condition, deadline);
-            let reply = client.write_if(caller.request(request)).await;
+            let reply = client.write_if(caller.routed(request, route)).await;
             reply.map(|reply| wire::write_reply_from_proto(reply.into_inner()))
         }
         Request::Scan(scan) => {
-            let reply = client.scan(caller.request(wire::scan_to_proto(*scan, deadline))).await;
+            let reply =
+                client.scan(caller.routed(wire::scan_to_proto(*scan, deadline), route)).await;
             reply.map(|reply| wire::scan_reply_from_proto(reply.into_inner()))
         }
     };

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kv_core::migration::{Migration, MigrationId};
 use kv_core::placement::{Command, Desired, PlacementMode};
 use kv_core::{
-    Epoch, Fencing, Membership, NodeId, OwnedSlots, SessionId, ShardId, ShardRecord, SlotRange,
-    WriterRecord, election_quorum,
+    Epoch, Fencing, Membership, NodeId, OwnedSlots, SLOT_COUNT, SessionId, ShardId, ShardRecord,
+    SlotRange, WriterRecord, election_quorum,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -42,6 +42,13 @@ impl Revised {
     pub fn position(&self) -> (Epoch, u64) {
         (self.record.epoch, self.revision)
     }
+
+    /// R34: whether this record lacks a change that `seen` has. An operator who writes an older
+    /// content back raises the revision, so the content counts, too.
+    #[must_use]
+    pub fn is_behind(&self, seen: &Self) -> bool {
+        self.position() < seen.position() || !self.record.can_follow(&seen.record)
+    }
 }
 
 impl Records {
@@ -70,14 +77,43 @@ impl Records {
         }
     }
 
+    /// R34: whether the records contradict each other. Each change keeps these true in one step:
+    /// every shard has a record, every slot has one owner, and both shards of a migration list it.
+    /// Records that were read at different moments may be torn, too.
+    #[must_use]
+    pub fn are_torn(&self) -> bool {
+        let records = || self.shards.values().map(|revised| &revised.record);
+        let lacks_shard = self.desired.shards.iter().any(|shard| !self.shards.contains_key(shard));
+
+        let owned: Vec<SlotRange> =
+            records().flat_map(|record| OwnedSlots::ranges(&record.slots)).collect();
+        let has_owners =
+            owned.iter().map(|range| usize::from(range.end() - range.start())).sum::<usize>()
+                == usize::from(SLOT_COUNT)
+                && SlotRange::count(&SlotRange::joined(owned)) == SLOT_COUNT;
+
+        let is_in_both = |migration: &Migration| {
+            let lists_it = |shard| {
+                self.shards
+                    .get(shard)
+                    .is_some_and(|revised| revised.record.migrations.contains(migration))
+            };
+            lists_it(&migration.source) && lists_it(&migration.target)
+        };
+        let agree = has_owners && records().flat_map(|record| &record.migrations).all(is_in_both);
+        lacks_shard || (!self.shards.is_empty() && !agree)
+    }
+
     /// R34: whether these records, all that the service has, lack a change that `seen` has.
     #[must_use]
     pub fn are_behind(&self, seen: &Self) -> bool {
         let is_behind = |(shard, seen): (&ShardId, &Revised)| match self.shards.get(shard) {
-            Some(present) => present.position() < seen.position(),
+            Some(present) => present.is_behind(seen),
             None => self.shards.is_empty(), // A removal would have changed the desired state.
         };
-        self.desired.position() < seen.desired.position() || seen.shards.iter().any(is_behind)
+        self.are_torn()
+            || self.desired.position() < seen.desired.position()
+            || seen.shards.iter().any(is_behind)
     }
 }
 
@@ -132,6 +168,15 @@ pub struct DiskRecord {
     /// The shard whose data it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u64>,
+}
+
+impl DiskRecord {
+    /// The number of a shard's accepted losses that the disk has survived, if it has data of that
+    /// shard.
+    #[must_use]
+    pub fn losses_in(&self, shard: ShardId) -> Option<u64> {
+        (self.shard == Some(shard.0)).then_some(self.losses)
+    }
 }
 
 /// Content of `shards/<id>`.

@@ -1,9 +1,11 @@
 //! The store's data in the coordination service, and the operations on it.
 //!
 //! ```text
+//! format            persistent   the version of all these records
 //! cluster           persistent   the cluster's id: a random number that the first node writes
 //! nodes/<id>        ephemeral    the node's RPC address; owned by the session under which the node is registered
-//! leases/<id>       ephemeral    written periodically by the node, and never read (R16)
+//! leases/<id>       ephemeral    the node's report; written with the lease
+//! renewals/<id>     persistent   written periodically by the node; its lease rests on this (`lease.rs`)
 //! disks/<id>        persistent   the disk that the node used last, and the synced end of its log (R40); written with the lease
 //! domains/<id>      persistent   the failure domain in which the node ran last
 //! losses/<shard>    persistent   the data losses that operators have accepted
@@ -13,7 +15,7 @@
 //! locks/<name>/…    ephemeral    the queue of a lock: `shard-<id>` for elections, `coordinator` for placement
 //! ```
 //!
-//! The lease has a znode of its own because every node watches `nodes/<id>`: a write there would
+//! The report has a znode of its own because every node watches `nodes/<id>`: a write there would
 //! notify the whole cluster.
 //!
 //! # Errors
@@ -27,7 +29,7 @@ use futures::future::try_join_all;
 use kv_core::migration::EndedMigration;
 use kv_core::placement::{Assignment, Desired, Domains, LossRecord, Setting};
 use kv_core::{
-    Fencing, Membership, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId,
+    Epoch, Fencing, Membership, NodeId, ObservedRecord, OwnedSlots, SessionId, SetResult, ShardId,
     ShardRecord, WriterRecord,
 };
 use serde::de::DeserializeOwned;
@@ -37,10 +39,14 @@ pub use crate::coordination::records::DiskRecord;
 use crate::coordination::records::{
     NodeJson, decode, decode_desired, decode_shard, encode, encode_shard,
 };
-use crate::coordination::{Change, CoordinationError, CreateMode, Session, lock};
+use crate::coordination::{Change, CoordinationError, CreateMode, Session, Znode, lock};
 use crate::credentials::cluster_name;
 use crate::status::Report;
 
+/// Version of the records that this program reads and writes. Records without one have version 1.
+pub const FORMAT: u32 = 1;
+
+pub const FORMAT_PATH: &str = "format";
 pub const CLUSTER: &str = "cluster";
 pub const NODES: &str = "nodes";
 pub const SHARDS: &str = "shards";
@@ -67,11 +73,13 @@ pub fn shard_lock(shard: ShardId) -> String {
     format!("{LOCKS}/shard-{}", shard.0)
 }
 
-fn domain_path(node: NodeId) -> String {
+#[must_use]
+pub fn domain_path(node: NodeId) -> String {
     format!("domains/{}", node.0)
 }
 
-fn lease_path(node: NodeId) -> String {
+#[must_use]
+pub fn lease_path(node: NodeId) -> String {
     format!("leases/{}", node.0)
 }
 
@@ -117,14 +125,56 @@ pub enum Registered {
     TakenBy(SessionId),
 }
 
-/// Returns the cluster's id. If there is none yet, it becomes `fresh` permanently. After `Conflict`
-/// the caller can retry.
-pub async fn cluster(session: &dyn Session, fresh: u64) -> Result<u64, CoordinationError> {
-    if let Some(znode) = session.read(CLUSTER).await? {
-        return decode_cluster(&znode.data);
+/// A record that its owner writes again if it is missing or unreadable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Found<T> {
+    /// `None` if there is no znode.
+    pub version: Option<u64>,
+    /// `None` if there is no znode, or it is unreadable.
+    pub value: Option<T>,
+}
+
+/// Reads a record that may be unreadable. Sets a watch.
+pub async fn find<T: DeserializeOwned>(
+    session: &dyn Session,
+    path: &str,
+) -> Result<Found<T>, CoordinationError> {
+    let znode = session.read(path).await?;
+    let version = znode.as_ref().map(|znode| znode.version);
+    Ok(Found { version, value: znode.and_then(|znode| decode(&znode.data).ok()) })
+}
+
+/// Whether the records state their version. `Newer`, if this program cannot read that version. Sets
+/// a watch.
+pub async fn has_format(session: &dyn Session) -> Result<bool, CoordinationError> {
+    match read(session, FORMAT_PATH).await? {
+        Some((_, format)) if format > FORMAT => Err(CoordinationError::Newer(format)),
+        found => Ok(found.is_some()),
     }
-    let create = write(CLUSTER.to_owned(), None, encode_cluster(fresh));
-    session.multi(vec![create]).await.map(|_| fresh)
+}
+
+/// Checks the version of the records, and states it if they have none.
+pub async fn check_format(session: &dyn Session) -> Result<(), CoordinationError> {
+    while !has_format(session).await? {
+        match session.multi(vec![write(FORMAT_PATH.to_owned(), None, encode(&FORMAT))]).await {
+            Err(CoordinationError::Conflict) => {} // Another node was first.
+            created => return created.map(drop),
+        }
+    }
+    Ok(())
+}
+
+/// The cluster's id. Sets a watch.
+pub async fn cluster(session: &dyn Session) -> Result<Found<u64>, CoordinationError> {
+    let znode = session.read(CLUSTER).await?;
+    let version = znode.as_ref().map(|znode| znode.version);
+    Ok(Found { version, value: znode.and_then(|znode| decode_cluster(&znode.data).ok()) })
+}
+
+/// The change that writes the cluster's id, under the same condition as [`set_disk`].
+#[must_use]
+pub fn set_cluster(version: Option<u64>, cluster: u64) -> Change {
+    write(CLUSTER.to_owned(), version, encode_cluster(cluster))
 }
 
 #[must_use]
@@ -167,19 +217,30 @@ pub async fn register(
         Err(error) => return Err(error),
     }
 
-    // The id is taken, perhaps by an earlier call of this session that got no reply.
-    match session.read(&path).await?.and_then(|znode| znode.owner) {
-        Some(owner) if owner == session.id() => Ok(Registered::Yes),
-        Some(owner) if ended.contains(&owner) => {
-            let delete = |path| Change::Delete { path, version: None };
-            let deletions = [path, lease_path(node)].map(delete);
-            session.multi(deletions.into_iter().chain(changes).collect()).await?;
-            release_locks(session, owner).await?;
-            Ok(Registered::Yes)
+    // The id is taken, perhaps by an earlier call of this session that got no reply. An operator
+    // may have deleted either znode, or made one that no session owns.
+    let mut deletions = Vec::new();
+    let mut replaced = BTreeSet::new();
+    for path in [path, lease_path(node)] {
+        let Some(Znode { owner, version, .. }) = session.read(&path).await? else { continue };
+        match owner {
+            Some(owner) if owner == session.id() => return Ok(Registered::Yes),
+            Some(owner) if ended.contains(&owner) => drop(replaced.insert(owner)),
+            Some(owner) => return Ok(Registered::TakenBy(owner)),
+            None => {}
         }
-        Some(owner) => Ok(Registered::TakenBy(owner)),
-        None => Err(CoordinationError::Conflict), // It was deleted meanwhile: retry.
+        deletions.push(Change::Delete { path, version: owner.is_none().then_some(version) });
     }
+    if deletions.is_empty() {
+        return Err(CoordinationError::Conflict); // The id has become free meanwhile: retry.
+    }
+
+    session.multi(deletions).await?;
+    session.multi(changes).await?;
+    for owner in replaced {
+        release_locks(session, owner).await?;
+    }
+    Ok(Registered::Yes)
 }
 
 /// Removes an ended session from the queues of all locks, so that no other session waits for it.
@@ -190,19 +251,11 @@ async fn release_locks(session: &dyn Session, ended: SessionId) -> Result<(), Co
     Ok(())
 }
 
-/// Renews the node's lease, in one step with another change. The reply proves that the session
-/// existed when the write was sent (R16). Returns the new version of the other change's znode.
-pub async fn renew_lease(
-    session: &dyn Session,
-    node: NodeId,
-    report: Option<&Report>,
-    with: Option<Change>,
-) -> Result<Option<u64>, CoordinationError> {
+/// The change that stores a registered node's report.
+#[must_use]
+pub fn set_report(node: NodeId, report: Option<&Report>) -> Change {
     let data = report.map(encode).unwrap_or_default();
-    let mut changes = vec![Change::Set { path: lease_path(node), data, version: None }];
-    changes.extend(with);
-    let changed = session.multi(changes).await?;
-    Ok(changed.get(1).map(|changed| changed.version))
+    Change::Set { path: lease_path(node), data, version: None }
 }
 
 /// The report of a node's last lease write; `None` if there is none that can be read now.
@@ -244,8 +297,8 @@ pub async fn set_domain(
     domain: &str,
 ) -> Result<Option<Change>, CoordinationError> {
     let path = domain_path(node);
-    let (version, known) = read::<String>(session, &path).await?.unzip();
-    Ok((known.as_deref() != Some(domain)).then(|| write(path, version, encode(domain))))
+    let Found { version, value } = find::<String>(session, &path).await?;
+    Ok((value.as_deref() != Some(domain)).then(|| write(path, version, encode(domain))))
 }
 
 /// The failure domains of some nodes.
@@ -309,6 +362,24 @@ pub async fn losses(
     Ok((version, losses.unwrap_or_default()))
 }
 
+/// The number of a shard's accepted data losses. The list of losses may have been deleted or set
+/// back, but the members' disks count them, too.
+pub async fn loss_count(
+    session: &dyn Session,
+    record: &ShardRecord,
+) -> Result<u64, CoordinationError> {
+    if record.loss_epoch == Epoch(0) {
+        return Ok(losses(session, record.shard).await?.1.len() as u64);
+    }
+
+    let paths: Vec<String> = record.members().into_iter().map(disk_path).collect();
+    let disks = try_join_all(paths.iter().map(|path| find::<DiskRecord>(session, path)));
+    let ((_, listed), disks) = futures::try_join!(losses(session, record.shard), disks)?;
+
+    let survived = disks.iter().filter_map(|disk| disk.value?.losses_in(record.shard));
+    Ok(survived.fold(listed.len() as u64, u64::max))
+}
+
 /// The change that replaces the list of a shard's accepted data losses, under the same condition as
 /// [`set_disk`].
 #[must_use]
@@ -316,18 +387,18 @@ pub fn set_losses(shard: ShardId, version: Option<u64>, losses: &[LossRecord]) -
     write(losses_path(shard), version, encode(losses))
 }
 
-/// The shard that has a node as a member.
+/// The record of the shard that has a node as a member.
 pub async fn shard_with(
     session: &dyn Session,
     node: NodeId,
-) -> Result<Option<ShardId>, CoordinationError> {
-    for shard in shards(session).await? {
-        let record = record(session, shard).await?;
-        if record.is_some_and(|(_, record)| record.has_member(node)) {
-            return Ok(Some(shard));
-        }
-    }
-    Ok(None)
+) -> Result<Option<ShardRecord>, CoordinationError> {
+    let ids = shards(session).await?;
+    let records = try_join_all(ids.into_iter().map(|shard| record(session, shard))).await?;
+    Ok(records
+        .into_iter()
+        .flatten()
+        .map(|(_, record)| record)
+        .find(|record| record.has_member(node)))
 }
 
 async fn ids(
@@ -439,7 +510,14 @@ pub async fn catch_up(session: &dyn Session) -> Result<(), CoordinationError> {
     let path = format!("session-{}", session.id().0);
     let create =
         Change::Create { path: path.clone(), data: Vec::new(), mode: CreateMode::Ephemeral };
-    session.multi(vec![create, Change::Delete { path, version: None }]).await.map(drop)
+    for change in [create, Change::Delete { path, version: None }] {
+        match session.multi(vec![change]).await {
+            // An earlier call without a reply may have left the znode.
+            Ok(_) | Err(CoordinationError::Conflict) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// The change that replaces the desired state, under the same condition as [`set_disk`].
@@ -555,9 +633,9 @@ pub async fn create_shards(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordination::{Changed, SessionEvent, Znode};
+    use crate::coordination::{Changed, SessionEvent};
     use async_trait::async_trait;
-    use kv_core::{Epoch, SlotRange};
+    use kv_core::SlotRange;
     use std::sync::Mutex;
     use std::time::Duration;
 

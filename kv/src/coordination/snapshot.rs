@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 use futures::try_join;
-use kv_core::placement::{Cluster, Node};
+use kv_core::placement::{Cluster, LossRecord, Node};
 use kv_core::{NodeId, ShardId};
 
 use super::records::{Records, Revised};
@@ -23,23 +23,32 @@ pub struct Snapshot {
     losses_versions: BTreeMap<ShardId, Option<u64>>,
 }
 
-/// Reads the desired state, and then the shard records. Returns the version of the former, too.
+/// Reads the desired state, and then the shard records. Returns the version of the former, too. If
+/// the records are torn, they are so in the service.
 ///
 /// # Errors
 /// Returns any error of the session, or `Unreadable` for data in an unknown format.
 pub async fn read_records(
     session: &dyn Session,
 ) -> Result<(Option<u64>, Records), CoordinationError> {
-    let (version, desired) = registry::desired(session).await?;
-    let ids = registry::shards(session).await?;
-    let records = try_join_all(ids.into_iter().map(|id| registry::record(session, id))).await?;
+    let mut before = None;
+    loop {
+        let (version, desired) = registry::desired(session).await?;
+        let ids = registry::shards(session).await?;
+        let found = try_join_all(ids.into_iter().map(|id| registry::record(session, id))).await?;
+        let shards = found
+            .into_iter()
+            .flatten()
+            .map(|(revision, record)| (record.shard, Revised { revision, record }))
+            .collect();
 
-    let shards = records
-        .into_iter()
-        .flatten()
-        .map(|(revision, record)| (record.shard, Revised { revision, record }))
-        .collect();
-    Ok((version, Records { desired, shards }))
+        // A change between two reads tears the records, too. Two equal readings rule that out.
+        let records = Records { desired, shards };
+        if !records.are_torn() || before.as_ref() == Some(&records) {
+            return Ok((version, records));
+        }
+        before = Some(records);
+    }
 }
 
 impl Snapshot {
@@ -83,7 +92,14 @@ impl Snapshot {
         }
 
         let mut losses_versions = BTreeMap::new();
-        for (shard, (version, list)) in records.shards.keys().zip(losses) {
+        for (shard, (version, mut list)) in records.shards.keys().zip(losses) {
+            // As in `registry::loss_count`, the disks count the losses that the list has lost.
+            let record = &records.shards[shard].record;
+            let members = disks.iter().filter(|(node, _)| record.has_member(**node));
+            let survived = members.filter_map(|(_, (_, disk))| disk.losses_in(*shard)).max();
+            let unlisted = survived.unwrap_or(0).saturating_sub(list.len() as u64);
+            list.splice(..0, (0..unlisted.min(record.loss_epoch.0)).map(|_| LossRecord::default()));
+
             cluster.losses.insert(*shard, list);
             losses_versions.insert(*shard, version);
         }

@@ -14,6 +14,7 @@ use std::time::Duration;
 use kv_core::SessionId;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::coordination::lease::RENEWALS;
 use crate::coordination::{Change, Changed, CoordinationError, CreateMode, Znode};
 
 /// State of the service. Its JSON form is the durable part: without sessions, and without their
@@ -316,10 +317,12 @@ impl Draft {
             Change::Create { path, data, mode } => self.create(session, path, data, mode),
             Change::Set { path, data, version } => {
                 let stored = self.existing(&path, version)?;
+                // A renewal matters only to the nodes of this process, which end with it.
+                let is_renewal = stored.data == data && parent_of(&path) == Some(RENEWALS);
                 stored.data = data;
                 stored.version += 1;
                 let version = stored.version;
-                self.is_durable |= stored.owner.is_none();
+                self.is_durable |= stored.owner.is_none() && !is_renewal;
                 self.triggers.set(&path);
                 Ok(Changed { path, version })
             }

@@ -15,9 +15,9 @@ use crate::admission::ClientAddress;
 use crate::error::NodeError;
 use crate::handle::{DriverRequest, ReplyTo};
 use crate::request::{Reply, ReplyKind, Request};
-use crate::scan::{Page, Row, Scan};
+use crate::scan::{Page, Row, Run, Scan};
 use crate::status::{NodeStats, ReplicaProgress, Status};
-use crate::store::{PAGE_SLOTS, Store, StoredPage, StoredValue};
+use crate::store::{LiveRow, Store, StoredPage, StoredValue};
 
 /// A request whose client waits for a reply.
 #[derive(Debug)]
@@ -93,7 +93,9 @@ impl Driver {
         for request in requests {
             match request {
                 DriverRequest::Snapshot(reply) => self.want_snapshot(reply),
-                DriverRequest::StepDown => self.step(Input::StepDown)?,
+                DriverRequest::StepDown(to) => {
+                    self.step(to.map_or(Input::StepDown, Input::HandOver))?
+                }
                 DriverRequest::Leave(left) => self.leaving = Some(left),
                 // The caller may have stopped waiting.
                 DriverRequest::Status(reply) => drop(reply.send(self.status())),
@@ -325,8 +327,7 @@ impl Driver {
         };
         self.waiting.entry(request).and_modify(|waiting| waiting.is_at_disk = true);
 
-        let mut slots = (scan.slot().number()..).map_while(Slot::new).take(PAGE_SLOTS);
-        let first_unserved = slots.find(|&slot| !self.replica.slot_state(slot).admits_read());
+        let served = SlotRange::with(|slot| self.replica.slot_state(slot).admits_read());
         let reply = Reply {
             version: None,
             ..Reply::written(
@@ -338,7 +339,7 @@ impl Driver {
         };
 
         self.read_range(
-            move |view| Ok((view.scan(&scan, |slot| Some(slot) != first_unserved)?, scan)),
+            move |view| Ok((view.scan(&scan, &served)?, scan)),
             move |driver, found| {
                 let Some(waiting) = driver.waiting.get_mut(&request) else { return Ok(()) };
                 waiting.is_at_disk = false;
@@ -353,13 +354,21 @@ impl Driver {
     }
 
     fn page(&self, scan: &Scan, page: StoredPage) -> Page {
-        let rows = page.rows.into_iter().map(|row| Row {
+        let row = |row: LiveRow| Row {
             key: row.key,
             value: scan.values.then_some(row.value),
             etag: self.etag(row.version),
-        });
-        let cursor = page.next.map(|next| scan.cursor_at(self.cluster_id(), next.slot, next.after));
-        Page { rows: rows.collect(), cursor }
+        };
+        let run = |(slots, rows): (SlotRange, Vec<LiveRow>)| Run {
+            slots,
+            rows: rows.into_iter().map(row).collect(),
+        };
+
+        Page {
+            rows: page.rows.into_iter().map(row).collect(),
+            cursor: page.next.map(|next| scan.cursor_at(self.cluster_id(), next.slot, next.after)),
+            ahead: page.ahead.into_iter().map(run).collect(),
+        }
     }
 
     /// The epoch in which the shard got a slot.

@@ -72,6 +72,19 @@ impl EngineKind {
         Self { name, layout: Layout::Directory { marker, open: Some(open) } }
     }
 
+    /// The built-in kinds, followed by those of a program.
+    ///
+    /// # Panics
+    /// If two kinds have the same name.
+    #[must_use]
+    pub fn built_in_and(more: &[Self]) -> Vec<Self> {
+        let known = [Self::BUILT_IN, more].concat();
+        for (index, kind) in known.iter().enumerate() {
+            assert!(!known[..index].contains(kind), "two engines have the name {kind}");
+        }
+        known
+    }
+
     /// The kind with this name.
     ///
     /// # Errors

@@ -8,36 +8,17 @@
 
 use std::time::Duration;
 
-use kv_core::{Epoch, NodeId, Offset};
-use tokio::time::Instant;
-
 use super::Node;
 use crate::error::NodeError;
-use crate::handle::{DriverRequest, NodeHandle};
-use crate::status::Status;
+pub use crate::hand_over::ShutdownResult;
+use crate::hand_over::step_down;
+use crate::handle::NodeHandle;
 
-/// Interval at which the writer is requested to step down. A rollback makes it a writer again, so
-/// one request is not enough.
-const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
-/// Poll interval for the new writer.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which clients are redirected to the new writer before the session ends.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 /// Timeout for sending the last replies and closing the connections, so that an unresponsive
 /// client does not delay the shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// What happened to the writer role during a shutdown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShutdownResult {
-    NotWriter,
-    NoOtherMember,
-    /// The given node is the writer now, and its first commit has reached the stopped node.
-    SteppedDown(NodeId),
-    /// No other member became the writer in time. The others hold an election as soon as the
-    /// session ends, which happens immediately.
-    NoSuccessor,
-}
 
 impl Node {
     /// Shuts down gracefully. Waits at most `timeout` for another member to become the writer.
@@ -67,56 +48,9 @@ impl Node {
 
 /// Transfers the writer's role, and redirects clients to the new writer for a while.
 async fn transfer(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
-    let result = step_down(node, timeout).await;
+    let result = step_down(node, None, timeout).await;
     if let ShutdownResult::SteppedDown(_) = result {
         tokio::time::sleep(DRAIN_TIME).await;
     }
     result
-}
-
-/// Requests the writer on this node to step down until another one is established.
-async fn step_down(node: &NodeHandle, timeout: Duration) -> ShutdownResult {
-    let started = Instant::now();
-    let mut requested_at: Option<Instant> = None;
-    while started.elapsed() < timeout {
-        let Some(status) = node.status().await else {
-            return ShutdownResult::NotWriter; // The node has stopped by itself.
-        };
-
-        let map = node.cluster();
-        let view = status.shard.and_then(|shard| map.shards.get(&shard));
-        let Some(view) = view.filter(|view| view.voters.contains(&node.node)) else {
-            return ShutdownResult::NotWriter;
-        };
-
-        match view.writer {
-            Some(writer) if writer == node.node => {
-                if view.voters.len() == 1 {
-                    return ShutdownResult::NoOtherMember;
-                }
-                if requested_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
-                    requested_at = Some(Instant::now());
-                    node.send(DriverRequest::StepDown).await;
-                }
-            }
-            _ if requested_at.is_none() => return ShutdownResult::NotWriter,
-            // A quorum may need this node until the new writer has committed in its own epoch.
-            Some(writer) if epoch_of(&status, status.committed) >= Some(view.epoch) => {
-                return ShutdownResult::SteppedDown(writer);
-            }
-            _ => {}
-        }
-
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    ShutdownResult::NoSuccessor
-}
-
-/// Returns the epoch of the log's entry at an offset.
-fn epoch_of(status: &Status, offset: Offset) -> Option<Epoch> {
-    status
-        .runs
-        .iter()
-        .find(|(_, first, last)| (*first..=*last).contains(&offset))
-        .map(|(epoch, _, _)| *epoch)
 }

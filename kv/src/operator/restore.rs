@@ -202,17 +202,14 @@ impl<'a> Restore<'a> {
 
     /// Checks that the service may be overwritten. Returns what it has of this cluster.
     async fn read_service(&self, session: &dyn Session) -> Result<Records, RestoreError> {
+        registry::has_format(session).await?;
         let running = registry::nodes(session).await?;
         if !running.is_empty() {
             return Err(RestoreError::Running(running));
         }
 
         let (_, present) = read_records(session).await?;
-        let service = session
-            .read(registry::CLUSTER)
-            .await?
-            .map(|znode| registry::decode_cluster(&znode.data))
-            .transpose()?;
+        let service = registry::cluster(session).await?.value;
         // A node that started after the loss has created an id for a cluster without shards.
         if let Some(service) =
             service.filter(|id| *id != self.cluster && !present.shards.is_empty())

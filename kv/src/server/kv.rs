@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use kv_core::placement::Accepted;
-use kv_core::{Offset, Outcome, Slot};
+use kv_core::{NodeId, Offset, Outcome, ShardId, Slot};
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -14,8 +14,10 @@ use super::shutdown::stopping;
 use super::statuses::reply_or_status;
 use super::{DEADLINE_DEFAULT, DEADLINE_MAX, ServerEnd, Shutdown, check_cluster, pipeline};
 use crate::admission::{Caller, ClientAddress, ONLY_OPERATORS, ReplyPermit};
-use crate::credentials::is_direct;
+use crate::credentials::{is_direct, is_forwarded};
+use crate::error::node_outcome;
 use crate::forward::Forwarder;
+use crate::hand_over;
 use crate::handle::NodeHandle;
 use crate::operator::CommandError;
 use crate::request::{self, Reply};
@@ -86,13 +88,14 @@ impl KvService {
     ) -> Result<Response<R>, Status> {
         check_cluster(&self.handle, &call)?;
         let is_direct = is_direct(&call);
+        let is_forwarded = is_forwarded(&call);
         let client = client_of(&call);
         let (request, deadline) = decode(call.into_inner())
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let slot = request.slot();
 
         let answered = async {
-            if is_direct {
+            if is_direct && !is_forwarded {
                 let (outcome, permit) =
                     self.handle.request_of(client, request, bounded_timeout(deadline)).await;
                 return Ok(respond(encode(self.node(), slot, outcome), permit));
@@ -100,9 +103,13 @@ impl KvService {
 
             let (outcome, permit) =
                 self.forwarder.perform(client, request, bounded_timeout(deadline)).await;
-            let reply = reply_or_status(outcome)?;
-            let node = wire::ReplyingNode { id: reply.node, ..self.node() };
-            Ok(respond(encode(node, slot, Outcome::Ok(reply)), permit))
+            let outcome = if is_direct {
+                node_outcome(outcome)
+            } else {
+                Outcome::Ok(reply_or_status(outcome)?)
+            };
+            let id = if let Outcome::Ok(reply) = &outcome { reply.node } else { self.handle.node };
+            Ok(respond(encode(wire::ReplyingNode { id, ..self.node() }, slot, outcome), permit))
         };
 
         tokio::select! {
@@ -209,12 +216,21 @@ impl Kv for KvService {
         if self.handle.cluster_id().is_some() {
             check_cluster(&self.handle, &request)?;
         }
-        let proto::InfoRequest { digest, digest_at } = *request.get_ref();
+        let proto::InfoRequest { digest, digest_at, node } = *request.get_ref();
         if digest && !is_operator(&request) {
             return Err(Status::permission_denied(
                 "only operators may request a digest, which reads all data: use an operator's \
                  certificate or token",
             ));
+        }
+
+        if let Some(other) = node.map(NodeId).filter(|node| *node != self.handle.node) {
+            let timeout = if digest { DEADLINE_MAX } else { 2 * STATUS_DEADLINE };
+            let request = proto::InfoRequest { digest, digest_at, node: None };
+            let asking =
+                async { self.forwarder.session(timeout).await?.ask(other, timeout, request).await };
+            let info = asking.await.map_err(|error| Status::unavailable(error.to_string()))?;
+            return Ok(Response::new(wire::info_to_proto(&info)));
         }
 
         let status = async {
@@ -233,6 +249,43 @@ impl Kv for KvService {
 
         let cluster = self.handle.cluster();
         Ok(Response::new(wire::info_to_proto(&Info { cluster, status })))
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<proto::HandOverRequest>,
+    ) -> Result<Response<proto::HandOverReply>, Status> {
+        check_cluster(&self.handle, &request)?;
+        if !is_operator(&request) {
+            return Err(Status::permission_denied(ONLY_OPERATORS));
+        }
+
+        let request = request.into_inner();
+        let to = request.to.map(NodeId);
+        let map = self.handle.cluster();
+        let (shard, view) = hand_over::shard_of(&map, request.shard.map(ShardId), to)
+            .map_err(CommandError::from)?;
+
+        let new_writer = match view.writer {
+            Some(writer) if writer == self.handle.node && to == Some(writer) => to,
+            Some(writer) if writer == self.handle.node => {
+                hand_over::hand_over(&self.handle, to).await?
+            }
+            Some(writer) if !request.is_forwarded => {
+                let client = self.forwarder.session(DEADLINE_DEFAULT).await;
+                let client = client.map_err(|error| Status::aborted(error.to_string()))?;
+                let request = proto::HandOverRequest { is_forwarded: true, ..request };
+                return client.forward_hand_over(writer, request).await.map(Response::new);
+            }
+            _ => None,
+        };
+
+        let writer = new_writer.ok_or_else(|| {
+            Status::aborted(format!(
+                "shard {shard} has not got the requested writer; see `kv info`"
+            ))
+        })?;
+        Ok(Response::new(proto::HandOverReply { shard: shard.0, writer: writer.0 }))
     }
 
     async fn kill(

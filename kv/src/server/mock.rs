@@ -71,7 +71,7 @@ impl MockNode {
                         }
                     }
                     DriverRequest::Snapshot(_)
-                    | DriverRequest::StepDown
+                    | DriverRequest::StepDown(_)
                     | DriverRequest::Leave(_)
                     | DriverRequest::View(..) => {}
                     DriverRequest::Status(reply) => {

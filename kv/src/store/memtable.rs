@@ -1,11 +1,12 @@
 //! The memtable: rows applied since a checkpoint, in memory, in the order of the engine's keys.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::SlotRange;
+use itertools::Itertools as _;
+use kv_core::{Slot, SlotRange};
 
 use super::{StoredValue, rows};
 
@@ -20,7 +21,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 32;
 pub(super) struct MemTable {
     /// The rows by slot. A search then compares few keys, each of which costs a cache miss. A
     /// clone shares the slots until they change.
-    slots: BTreeMap<u16, Arc<BTreeMap<Bytes, StoredValue>>>,
+    slots: BTreeMap<u16, Arc<SlotRows>>,
     /// The slots whose older rows, here and in the engine, were removed.
     cleared: Vec<SlotRange>,
     log_bytes: u64,
@@ -29,9 +30,42 @@ pub(super) struct MemTable {
     key_bytes: u64,
 }
 
+/// The rows of a slot. Tombstones are kept apart, so that a scan need not step over them.
+#[derive(Clone, Debug, Default)]
+struct SlotRows {
+    values: BTreeMap<Bytes, StoredValue>,
+    tombstones: BTreeMap<Bytes, StoredValue>,
+}
+
+impl SlotRows {
+    /// Returns the row that it replaces.
+    fn insert(&mut self, row: Bytes, found: StoredValue) -> Option<StoredValue> {
+        let Self { values, tombstones } = self;
+        let (own, other) =
+            if found.value.is_some() { (values, tombstones) } else { (tombstones, values) };
+        let replaced = other.remove(&row);
+        own.insert(row, found).or(replaced)
+    }
+
+    fn range<R: RangeBounds<Bytes> + Clone>(
+        &self,
+        keys: R,
+    ) -> impl Iterator<Item = (&Bytes, &StoredValue)> + use<'_, R> {
+        self.values
+            .range(keys.clone())
+            .merge_by(self.tombstones.range(keys), |one, other| one.0 <= other.0)
+    }
+}
+
 impl MemTable {
     pub(super) fn get(&self, row: &[u8]) -> Option<&StoredValue> {
-        self.slots.get(&rows::slot(row))?.get(row)
+        let slot = self.slots.get(&rows::slot(row))?;
+        slot.values.get(row).or_else(|| slot.tombstones.get(row))
+    }
+
+    /// The rows of a slot that have a value, if there are any.
+    pub(super) fn values(&self, slot: Slot) -> Option<&BTreeMap<Bytes, StoredValue>> {
+        Some(&self.slots.get(&slot.number())?.values).filter(|values| !values.is_empty())
     }
 
     /// Removes all rows of some slots.
@@ -43,8 +77,11 @@ impl MemTable {
             let removed_bytes: u64 = self
                 .slots
                 .extract_if(range.start()..range.end(), |_, _| true)
-                .flat_map(|(_, rows)| Arc::unwrap_or_clone(rows))
-                .map(|(row, found)| ROW_OVERHEAD_BYTES + size(&row, &found))
+                .map(|(_, rows)| {
+                    rows.range(..)
+                        .map(|(row, found)| ROW_OVERHEAD_BYTES + size(row, found))
+                        .sum::<u64>()
+                })
                 .sum();
             self.memory_bytes -= removed_bytes;
         }
@@ -98,7 +135,7 @@ impl MemTable {
 
     /// All rows, in order.
     pub(super) fn rows(&self) -> impl Iterator<Item = (&Bytes, &StoredValue)> {
-        self.slots.values().flat_map(|rows| rows.iter())
+        self.slots.values().flat_map(|rows| rows.range(..))
     }
 
     /// The rows in a range that is not reversed, in order.

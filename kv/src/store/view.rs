@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use kv_core::SlotRange;
 
+use super::barren::BarrenSlots;
 use super::memtable::{MemTable, is_in};
 use super::{StoreError, StoredValue, rows};
 use crate::engine::Engine;
@@ -21,6 +22,7 @@ pub struct View {
     pub(super) active: Arc<MemTable>,
     /// The slots whose rows in the engine do not count.
     pub(super) stale: Vec<SlotRange>,
+    pub(super) barren: Arc<BarrenSlots>,
     /// The store's counter of changes to the engine, and its value when the view was taken.
     pub(super) changes: Arc<AtomicU64>,
     pub(super) at_change: u64,

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use kv_core::{Epoch, Level, NodeId, Outcome, Refusal, ShardId, Slot};
 
+use super::cluster::{range_to_proto, slot_range};
 use super::request::{
     deadline_from_proto, deadline_to_proto, level_from_proto, refusal_from_proto, refusal_to_proto,
 };
 use super::{ReplyingNode, WireError, check_key, proto, version, version_to_proto};
 use crate::request::{Reply, ReplyKind, Request};
-use crate::scan::{Cursor, LIMIT_DEFAULT, Page, Row, Scan};
+use crate::scan::{Cursor, LIMIT_DEFAULT, Page, Row, Run, Scan};
 
 type ScanResult = proto::scan_reply::Result;
 
@@ -25,6 +26,7 @@ pub fn scan_to_proto(scan: Scan, deadline: Duration) -> proto::ScanRequest {
         limit: scan.limit,
         level: level.into(),
         deadline_ms: deadline_to_proto(deadline),
+        reads_ahead: scan.reads_ahead,
     }
 }
 
@@ -42,6 +44,7 @@ pub fn scan_from_proto(
         values: request.values,
         limit: if request.limit == 0 { LIMIT_DEFAULT } else { request.limit },
         level: level_from_proto(request.level)?,
+        reads_ahead: request.reads_ahead,
     };
     scan.check(cluster)?;
     Ok((Request::Scan(Box::new(scan)), deadline_from_proto(request.deadline_ms)))
@@ -56,6 +59,10 @@ pub fn scan_reply_to_proto(
 ) -> proto::ScanReply {
     let refused = |refusal| ScanResult::Refusal(refusal_to_proto(node, slot, refusal));
     let row = |Row { key, value, etag }| proto::Row { key, value, etag: etag.to_string() };
+    let run = |Run { slots, rows }| proto::SlotRows {
+        slots: Some(range_to_proto(slots, Epoch(0))),
+        rows: rows.into_iter().map(row).collect(),
+    };
 
     let result = match outcome {
         Outcome::Ok(Reply { kind: ReplyKind::Page(page), token, shard, .. }) => {
@@ -64,6 +71,7 @@ pub fn scan_reply_to_proto(
                 cursor: cursor_to_proto(page.cursor),
                 token: Some(version_to_proto(token)),
                 shard: shard.0,
+                ahead: page.ahead.into_iter().map(run).collect(),
             })
         }
         Outcome::Fail(refusal) => refused(refusal),
@@ -86,9 +94,17 @@ pub fn scan_reply_from_proto(reply: proto::ScanReply) -> Result<Outcome<Reply>, 
         check_key(&key)?;
         Ok(Row { key, value, etag: etag.parse()? })
     };
-    let rows = page.rows.into_iter().map(row).collect::<Result<_, WireError>>()?;
+    let rows = |rows: Vec<proto::Row>| rows.into_iter().map(row).collect::<Result<_, WireError>>();
+    let run = |run: proto::SlotRows| {
+        let slots = slot_range(&run.slots.ok_or(WireError::Missing("slots"))?)?;
+        Ok(Run { slots, rows: rows(run.rows)? })
+    };
 
-    let kind = ReplyKind::Page(Box::new(Page { rows, cursor: cursor_from_proto(&page.cursor)? }));
+    let kind = ReplyKind::Page(Box::new(Page {
+        rows: rows(page.rows)?,
+        cursor: cursor_from_proto(&page.cursor)?,
+        ahead: page.ahead.into_iter().map(run).collect::<Result<_, WireError>>()?,
+    }));
     let token = version("token", page.token)?;
     let head = Reply::written(token, ShardId(page.shard), Epoch(0), NodeId(reply.node));
     Ok(Outcome::Ok(Reply { kind, version: None, ..head }))

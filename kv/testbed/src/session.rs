@@ -151,7 +151,7 @@ impl Session {
     /// Performs a scan, and checks the order and the prefix of its rows.
     async fn scan(&mut self, prefix: Bytes, level: Level) -> Answer {
         let limit = self.shape.page_rows;
-        let scan = Scan { prefix: prefix.clone(), values: true, limit, level, cursor: None };
+        let scan = Scan { prefix: prefix.clone(), values: true, limit, level, ..Scan::default() };
         let result = tokio::time::timeout(self.deadline, self.read_pages(scan)).await;
         let rows = match result.unwrap_or_else(|_| Err("the scan timed out".to_owned())) {
             Ok(rows) => rows,

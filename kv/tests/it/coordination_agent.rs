@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use kv::agent::{AgentEvent, AgentState, Command, Disk, lease_duration};
+use kv::agent::{AgentEvent, AgentState, Command, Disk};
 use kv::config::{NodeConfig, Timing};
 use kv::coordination::embedded::Embedded;
 use kv::coordination::registry::{self, DiskRecord};
-use kv::coordination::{Change, Coordination, CoordinationError, CreateMode, LeaseProof, Session};
+use kv::coordination::{Change, Coordination, CoordinationError, CreateMode};
 use kv::data_dir::lock_dir;
 use kv::environment::Clock;
+use kv::error::Mismatch;
 use kv::fs::FileSystem;
 use kv::fs::memory::MemoryFileSystem;
 use kv::wal::LogPosition;
@@ -91,38 +91,95 @@ async fn leases_are_renewed_and_end_before_the_session_would() {
     }
 }
 
-/// Service whose reply to a write proves only that the previous write extended the session.
-struct Relayed(Embedded);
+/// What an operator may do to a znode.
+fn tamperings(path: &str) -> [Vec<Change>; 3] {
+    let path = || path.to_owned();
+    let delete = || Change::Delete { path: path(), version: None };
+    let by_hand =
+        Change::Create { path: path(), data: b"{}".to_vec(), mode: CreateMode::Persistent };
+    [
+        vec![delete()],
+        vec![Change::Set { path: path(), data: b"1f".to_vec(), version: None }],
+        vec![delete(), by_hand],
+    ]
+}
 
-#[async_trait]
-impl Coordination for Relayed {
-    async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError> {
-        self.0.connect().await
-    }
+#[tokio::test]
+async fn a_node_that_misses_one_of_its_records_registers_again_on_its_intact_disk() {
+    for path in ["nodes/1", "leases/1", "renewals/1", "disks/1", "domains/1", "cluster"] {
+        for (index, changes) in tamperings(path).into_iter().enumerate() {
+            if (path, index) == ("leases/1", 1) {
+                continue; // The next report replaces whatever is there.
+            }
+            let service = Embedded::in_memory(SESSION_TIMEOUT);
+            let dir = MemoryFileSystem::default();
+            drop(lock_dir(&dir, NodeId(1)).await.unwrap());
+            let mut agent =
+                Agent::start(&config(1, 1, 1), Arc::new(service.clone()), dir, Disk::default(), 0);
+            let first = agent.session().await.unwrap();
+            agent.shard().await;
+            agent.next(|event| matches!(event, AgentEvent::Lease { .. }).then_some(())).await;
 
-    fn lease_proof(&self) -> LeaseProof {
-        LeaseProof::NextWrite
+            let operator = service.connect().await.unwrap();
+            let before = operator.read(path).await.unwrap().unwrap();
+            for change in changes {
+                operator.multi(vec![change]).await.unwrap();
+            }
+
+            assert_eq!(agent.session().await, None, "{path}, {index}");
+            assert!(!agent.handle.holds(first));
+            let second = agent.next(|event| match event {
+                AgentEvent::DataLost(_) => panic!("{path}, {index}: the disk is intact"),
+                AgentEvent::Session(session) => session,
+                _ => None,
+            });
+            let second = second.await;
+
+            let after = operator.read(path).await.unwrap().unwrap();
+            assert_eq!(after.owner, before.owner.map(|_| second), "{path}, {index}");
+            assert!(path == "renewals/1" || after.data == before.data, "{path}, {index}");
+        }
     }
 }
 
 #[tokio::test]
-async fn lease_counts_from_the_previous_write_if_only_that_is_proven() {
-    let service = Arc::new(Relayed(Embedded::in_memory(SESSION_TIMEOUT)));
-    let mut agent = start_over(service, &config(1, 1, 1));
-    let duration = lease_duration(SESSION_TIMEOUT, Timing::default().clock_drift_ppm_max);
-    let apart = SESSION_TIMEOUT / 5;
-    let mut last = Duration::ZERO;
-    for _ in 0..3 {
-        let until = agent
-            .next(|notice| match notice {
-                AgentEvent::Lease { until, .. } => Some(until),
-                _ => None,
-            })
-            .await;
-        assert!(until > last, "it is renewed");
-        assert!(until < agent.clock.now() + duration - apart);
-        last = until;
+async fn a_shard_record_that_is_deleted_or_set_back_stops_the_node() {
+    for is_deleted in [true, false] {
+        let service = Embedded::in_memory(SESSION_TIMEOUT);
+        let mut agent = start_agent(&service, 1, 1, 1);
+        let observed = agent.shard().await;
+
+        // As if the election of this writer had not ended yet.
+        let earlier = kv_core::ShardRecord { writer: None, ..observed.record };
+        let change = match is_deleted {
+            true => registry::remove_shard(earlier.shard, observed.revision),
+            false => registry::change_shard(observed.revision, &earlier),
+        };
+        let operator = service.connect().await.unwrap();
+        operator.multi(vec![change]).await.unwrap();
+
+        let mut state = agent.handle.state();
+        let stopped = state.wait_for(|state| *state == AgentState::Mismatch(Mismatch::WentBack));
+        tokio::time::timeout(TIMEOUT, stopped).await.unwrap().unwrap();
+        assert_eq!(registry::is_outdated(&*operator).await, Ok(true));
     }
+}
+
+#[tokio::test]
+async fn records_of_a_later_format_are_refused() {
+    let service = Embedded::in_memory(SESSION_TIMEOUT);
+    let mut agent = start_agent(&service, 1, 1, 1);
+    agent.shard().await;
+
+    let operator = service.connect().await.unwrap();
+    assert_eq!(operator.read("format").await.unwrap().unwrap().data, b"1");
+    let raise = Change::Set { path: "format".to_owned(), data: b"2".to_vec(), version: None };
+    operator.multi(vec![raise]).await.unwrap();
+
+    let mut state = agent.handle.state();
+    let refused =
+        state.wait_for(|state| *state == AgentState::Refused(CoordinationError::Newer(2)));
+    tokio::time::timeout(TIMEOUT, refused).await.unwrap().unwrap();
 }
 
 #[tokio::test]

@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Connections, SimCluster};
 use crate::system::action::{
-    self, LOAD, LOST_DISKS, LOST_MACHINE, LOST_RECORDS, SESSION_LOSS, SLOW_COORDINATION,
+    self, CHANGED_RECORD, DELETED_REGISTRATION, LOAD, LOST_DISKS, LOST_MACHINE, LOST_RECORDS,
+    SESSION_LOSS, SLOW_COORDINATION,
 };
 use crate::system::has_operator;
 
@@ -140,8 +141,9 @@ impl Actions for SimOperator {
                 return FaultResult::Fired;
             }
             LOST_RECORDS => return self.lose_records(nemesis, index, &actions[0]).await,
+            CHANGED_RECORD => return self.change_record(nemesis, index, &actions[0]).await,
             SESSION_LOSS => End::For(self.session_timeout), // Only then can the node open a new one.
-            SLOW_COORDINATION => self.cluster.scenario.faults[index].end,
+            SLOW_COORDINATION | DELETED_REGISTRATION => self.cluster.scenario.faults[index].end,
             _ => return self.command(nemesis, index, &actions[0]).await,
         };
 

@@ -4,7 +4,6 @@
 use kv::coordination::snapshot::read_records;
 use kv::coordination::{CoordinationError, registry};
 use kv::data_dir::DataDirError;
-use kv::engine::EngineKind;
 use kv::error::NodeError;
 use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, restore_records};
@@ -13,6 +12,7 @@ use kv::wal::WalError;
 use kv_core::{NodeId, ShardId};
 
 use super::SimCluster;
+use crate::system::engines;
 
 /// Step of the fault `lost_records`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +48,7 @@ impl SimCluster {
         &self,
         fault: usize,
         step: RecordsStep,
+        only: Option<&str>,
     ) -> Result<(), RecordsError> {
         match step {
             RecordsStep::BackUp => {
@@ -56,7 +57,11 @@ impl SimCluster {
             }
             RecordsStep::Lose => {
                 self.check_seen().await?;
-                self.coordination.lose_data(self.backups.lock().await.get(&fault));
+                let backups = self.backups.lock().await;
+                match only {
+                    Some(path) => drop(self.coordination.tamper(path, backups.get(&fault))),
+                    None => self.coordination.lose_data(backups.get(&fault)),
+                }
                 Ok(())
             }
             RecordsStep::AwaitNotice => self.check_noticed().await,
@@ -113,7 +118,7 @@ impl SimCluster {
         let mut descriptions = Vec::new();
         let mut lost = Lost::Nodes([].into());
         for (seed, disk) in (0..).zip(disks) {
-            match Description::of(&disk, EngineKind::BUILT_IN, seed).await {
+            match Description::of(&disk, engines::known(), seed).await {
                 Ok(description) => descriptions.push(description),
                 // The disk was replaced by an empty one.
                 Err(

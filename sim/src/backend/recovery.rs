@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use checker::NodeEventKind;
 use kv::client::{AdminError, Client};
+use kv::coordination::registry;
 use kv_core::placement::{Command, Overview};
 use kv_core::{NodeId, ShardId};
 use kv_testbed::operator::{self, Operator, one_line};
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use super::SimCluster;
 use super::operator::SimOperator;
 use super::records::RecordsStep;
-use crate::system::action::{LostRecords, argument};
+use crate::system::action::{ChangedRecord, LostRecords, argument};
 
 /// Timeout of a recovery step, counted from the end of all other faults.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,6 +69,33 @@ impl SimOperator {
         fault_result(cluster.with_client(repair).await)
     }
 
+    /// Deletes one record, or sets it back.
+    pub(super) async fn change_record(
+        &self,
+        nemesis: &Nemesis,
+        index: usize,
+        action: &Action<Endpoint>,
+    ) -> FaultResult {
+        let ChangedRecord { path, backup } = argument(action).expect("it was checked");
+        let service = &self.cluster.coordination;
+        let earlier = backup.map(|_| service.backup());
+        sleep(backup.map_or(Duration::ZERO, |age| age.0)).await;
+
+        // A node that does not put the record of its disk back in time repairs that disk.
+        let cluster = self.cluster.cluster.lock().await;
+        let owner = cluster.nodes().into_iter().find(|node| registry::disk_path(*node) == path);
+        if let Some(disk) = owner.and_then(|node| cluster.disk(node)) {
+            disk.distrust();
+        }
+        drop(cluster);
+
+        nemesis.set_active(index, action, true).await;
+        service.tamper(&path, earlier.as_ref());
+        sleep(nemesis.time_until(self.cluster.scenario.faults[index].end)).await;
+        nemesis.set_active(index, action, false).await;
+        FaultResult::Fired
+    }
+
     /// Makes the coordination service lose its data, and restores it at the end of the fault.
     pub(super) async fn lose_records(
         &self,
@@ -75,7 +103,7 @@ impl SimOperator {
         index: usize,
         action: &Action<Endpoint>,
     ) -> FaultResult {
-        let LostRecords { backup, while_running } = argument(action).expect("it was checked");
+        let LostRecords { only, backup, while_running } = argument(action).expect("it was checked");
         let kills: Vec<_> = (1..=self.cluster.config.nodes)
             .map(|node| ResolvedFault::Kill(Endpoint::Node(node)))
             .collect();
@@ -84,7 +112,7 @@ impl SimOperator {
         let step = async |step: RecordsStep| {
             let deadline = Instant::now() + nemesis.time_left() + STEP_TIMEOUT;
             loop {
-                match self.cluster.take_records_step(index, step).await {
+                match self.cluster.take_records_step(index, step, only.as_deref()).await {
                     Err(_) if Instant::now() < deadline => sleep(RETRY_AFTER).await,
                     result => return result,
                 }

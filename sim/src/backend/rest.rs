@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv::coordination::lease;
 use kv::coordination::registry::{self, shard_lock};
 use kv::handle::NodeHandle;
 use tokio::time::{sleep, timeout};
@@ -41,6 +42,20 @@ pub(super) async fn unfinished(
         unfinished.extend(excess.map(|what| format!("{} {what}", handle.node)));
     }
 
+    for (handle, _) in processes {
+        let node = handle.node;
+        let paths = [
+            registry::node_path,
+            registry::lease_path,
+            registry::disk_path,
+            registry::domain_path,
+            lease::path,
+        ];
+        let missing =
+            paths.map(|path| path(node)).into_iter().find(|path| coordination.peek(path).is_none());
+        unfinished.extend(missing.map(|path| format!("{node} runs without its record {path}")));
+    }
+
     let overdue_before = checks.recorder.now().saturating_sub(timing.session_timeout);
     let operator = coordination.operator();
     for shard in registry::shards(&operator).await.unwrap_or_default() {
@@ -72,6 +87,7 @@ pub(super) async fn unfinished(
 
         // A late reply of the coordination service may delay one renewal.
         if let Some(writer) = record.writer.filter(|_| timing.lease_reads)
+            && coordination.session_of(writer.node) == Some(writer.session)
             && checks.has_lease_lapsed(writer.session, timing.session_timeout)
         {
             unfinished.push(format!("{}, the writer of {shard}, has no lease", writer.node));

@@ -1,16 +1,18 @@
-//! Checks that a lease expires before its session does (R16).
+//! Checks that a lease ends within its term, and that no election replaces a writer while its lease
+//! holds (R16).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+#[cfg(madsim)]
 use kv::environment::Clock as _;
 use kv_core::{NodeId, SessionId};
 
 use crate::clock::SimClock;
 
-/// A lease that is still valid when its session may have ended.
+/// A lease that is still valid when another writer may be elected.
 #[derive(Debug, thiserror::Error)]
-#[error("the lease of {node} holds {} µs longer than its session (R16)", .beyond.as_micros())]
+#[error("the lease of {node} holds {} µs after an election may replace it (R16)", .beyond.as_micros())]
 pub(super) struct LongLease {
     node: NodeId,
     beyond: Duration,
@@ -26,9 +28,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Checks the lease against the guaranteed remaining lifetime of its session.
-    fn check(&self, session_left: Duration) -> Result<(), LongLease> {
-        let beyond = self.until.saturating_sub(self.clock.now() + session_left);
+    fn check_ends_within(&self, time: Duration) -> Result<(), LongLease> {
+        let beyond = self.clock.time_until(self.until).saturating_sub(time);
         if beyond.is_zero() {
             return Ok(());
         }
@@ -36,17 +37,21 @@ impl Lease {
     }
 }
 
-/// The leases and the sessions of a cluster.
+/// The leases of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Leases {
     leases: BTreeMap<SessionId, Lease>,
-    /// Time of the run until which each session is guaranteed to live.
-    sessions: BTreeMap<SessionId, Duration>,
+    /// Time of the run at which the term of each session's last renewal ends.
+    terms: BTreeMap<SessionId, Duration>,
+    /// The sessions whose nodes no longer use their leases.
+    given_up: BTreeSet<SessionId>,
+    /// The sessions that have lost the writer's role without releasing it.
+    deposed: BTreeSet<SessionId>,
 }
 
 impl Leases {
-    pub(super) fn session_kept(&mut self, session: SessionId, until: Duration) {
-        self.sessions.insert(session, until);
+    pub(super) fn renewed(&mut self, session: SessionId, term_end: Duration) {
+        self.terms.insert(session, term_end);
     }
 
     pub(super) fn extended(
@@ -55,25 +60,32 @@ impl Leases {
         lease: Lease,
         now: Duration,
     ) -> Result<(), LongLease> {
-        let end = self.sessions.get(&session);
-        let checked = end.map_or(Ok(()), |end| lease.check(end.saturating_sub(now)));
+        let term_end = self.terms.get(&session).copied().unwrap_or_default();
+        let checked = lease.check_ends_within(term_end.saturating_sub(now));
         self.leases.insert(session, lease);
-        checked
+        checked.and(self.check(session))
     }
 
     pub(super) fn give_up(&mut self, session: SessionId) {
-        self.leases.remove(&session);
+        self.given_up.insert(session);
     }
 
-    pub(super) fn session_ended(&mut self, session: SessionId) -> Result<(), LongLease> {
-        self.sessions.remove(&session);
-        self.leases.remove(&session).map_or(Ok(()), |lease| lease.check(Duration::ZERO))
+    pub(super) fn deposed(&mut self, session: SessionId) -> Result<(), LongLease> {
+        self.deposed.insert(session);
+        self.check(session)
     }
 
-    /// Whether a session is alive, but has had no lease for `time`.
+    fn check(&self, session: SessionId) -> Result<(), LongLease> {
+        let must_have_ended = self.deposed.contains(&session) && !self.given_up.contains(&session);
+        self.leases
+            .get(&session)
+            .filter(|_| must_have_ended)
+            .map_or(Ok(()), |lease| lease.check_ends_within(Duration::ZERO))
+    }
+
+    /// Whether a session has had no lease for `time`.
     #[cfg(madsim)]
     pub(super) fn has_lapsed(&self, session: SessionId, time: Duration) -> bool {
-        let is_recent = |lease: &Lease| lease.clock.now() < lease.until + time;
-        self.sessions.contains_key(&session) && !self.leases.get(&session).is_some_and(is_recent)
+        self.leases.get(&session).is_none_or(|lease| lease.clock.now() >= lease.until + time)
     }
 }

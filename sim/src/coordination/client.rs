@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kv::coordination::{
-    Change, Changed, Coordination, CoordinationError, LeaseProof, Session, SessionEvent, Znode,
+    Change, Changed, Coordination, CoordinationError, Session, SessionEvent, Znode,
 };
 use kv_core::SessionId;
 use madsim::net::Endpoint;
@@ -37,13 +37,12 @@ const _: () = assert!(
 #[derive(Clone, Copy, Debug)]
 pub struct SimCoordination {
     server: SocketAddr,
-    lease_proof: LeaseProof,
 }
 
 impl SimCoordination {
     /// Creates a client of the service at `server`. It runs on the node that calls `connect`.
-    pub fn client(server: SocketAddr, lease_proof: LeaseProof) -> Arc<dyn Coordination> {
-        Arc::new(Self { server, lease_proof })
+    pub fn client(server: SocketAddr) -> Arc<dyn Coordination> {
+        Arc::new(Self { server })
     }
 }
 
@@ -78,10 +77,6 @@ impl Coordination for SimCoordination {
             events: tokio::sync::Mutex::new(incoming),
             task: task.abort_handle(),
         }))
-    }
-
-    fn lease_proof(&self) -> LeaseProof {
-        self.lease_proof
     }
 }
 

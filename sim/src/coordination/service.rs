@@ -6,6 +6,7 @@
 //! on what the leader is certain to know ([`Connection::hear`]).
 
 mod directed;
+mod leases;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -67,7 +68,7 @@ struct State {
     rng: Option<StdRng>,
     /// Maximum additional delay of every reply.
     delay_max: Duration,
-    /// The checks that compare leases with sessions.
+    /// The checks that compare leases with elections.
     checks: Arc<Checks>,
 }
 
@@ -156,11 +157,32 @@ impl CoordinationService {
         self.shared.changed_by_test.notify_one();
     }
 
+    /// Does what an operator can do by hand: deletes a znode or, with a backup, writes the content
+    /// that it had there. Returns whether that has changed anything.
+    pub fn tamper(&self, path: &str, backup: Option<&Tree>) -> bool {
+        let present = self.peek(path).map(|znode| znode.data);
+        let earlier = backup.and_then(|backup| backup.peek(path)).map(|znode| znode.data);
+
+        let path = path.to_owned();
+        let change = match (present, earlier) {
+            (present, earlier) if present == earlier => return false,
+            (_, None) => Change::Delete { path, version: None },
+            (Some(_), Some(data)) => Change::Set { path, data, version: None },
+            (None, Some(data)) => Change::Create { path, data, mode: CreateMode::Persistent },
+        };
+
+        self.on_tree(|tree| {
+            let session = tree.open_session(None);
+            let changed = tree.multi(session, vec![change]);
+            tree.end_session(session);
+            changed.is_ok()
+        })
+    }
+
     /// Ends the sessions of all nodes, which must be down.
     pub fn end_sessions(&self) {
         let mut state = self.state();
         for session in state.sessions.keys().copied().collect::<Vec<_>>() {
-            state.checks.session_closed(session);
             state.end_session(session);
         }
     }
@@ -203,10 +225,15 @@ impl CoordinationService {
         }
     }
 
-    /// Ends a session immediately, whatever its client is doing. This breaks the guarantee of its
-    /// lease: see [the module](super).
+    /// Ends a session immediately, whatever its client is doing. In a directed run, this also ends
+    /// the term of its lease, as if the other nodes' clocks had jumped.
     pub fn expire_session(&self, session: SessionId) {
-        self.state().end_session(session);
+        let mut state = self.state();
+        if state.control.is_some() {
+            state.end_term(session);
+        }
+        state.end_session(session);
+        drop(state);
         self.shared.changed_by_test.notify_one();
     }
 
@@ -331,7 +358,6 @@ impl State {
             connection.heard.clear();
             // A session that is over stays over.
             let _ = self.tree.keep_session(*session, deadline);
-            self.checks.session_kept(*session, self.session_timeout);
         }
     }
 
@@ -343,7 +369,6 @@ impl State {
             Request::Open => {
                 let timeout = self.session_timeout;
                 let session = self.tree.open_session(Some(self.now() + timeout));
-                self.checks.session_kept(session, timeout);
                 let connection = Connection { number: 1, ..Connection::default() };
                 self.sessions.insert(session, connection);
 
@@ -391,7 +416,6 @@ impl State {
             let deadline = last_reported + self.session_timeout;
             let kept = self.tree.keep_session(session, Some(deadline));
             assert!(kept.is_ok(), "a session that is over has no connection");
-            self.checks.session_kept(session, deadline - now);
         }
 
         // A call whose connection breaks may or may not have taken effect.
@@ -399,7 +423,7 @@ impl State {
         if self.rng.as_mut().is_some_and(breaks) {
             let is_performed = self.rng.as_mut().is_some_and(|rng| rng.random_bool(0.5));
             if is_performed && let Call::Multi(changes) = call {
-                let _ = self.tree.multi(session, changes); // The client never learns the result.
+                let _ = self.multi(session, changes); // The client never learns the result.
             }
             return self.reply(reply_to, Reply::Broken);
         }
@@ -421,9 +445,8 @@ impl State {
                 let children = self.tree.children(session, &path);
                 children.map(|children| Reply::Children(self.shuffled(children)))
             }
-            Call::Multi(changes) => self.tree.multi(session, changes).map(Reply::Multi),
+            Call::Multi(changes) => self.multi(session, changes).map(Reply::Multi),
             Call::Close => {
-                self.checks.session_closed(session);
                 self.end_session(session);
                 Ok(Reply::Closed)
             }
@@ -498,7 +521,6 @@ impl State {
 
     /// Removes a session's connection. A poll that waits gets `Expired`.
     fn forget_connection(&mut self, session: SessionId) {
-        self.checks.session_ended(session);
         let is_ignored = self.ignored.remove(&session);
         let connection = self.sessions.remove(&session);
 

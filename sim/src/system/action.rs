@@ -25,6 +25,11 @@ pub const LOST_MACHINE: Name = Name::new("lost_machine");
 /// runbook says.
 pub const LOST_RECORDS: Name = Name::new("lost_records");
 
+/// An operator deletes the registration of the nodes, as if that forced a failover.
+pub const DELETED_REGISTRATION: Name = Name::new("deleted_registration");
+/// An operator deletes one record that the nodes put back by themselves, or sets it back.
+pub const CHANGED_RECORD: Name = Name::new("changed_record");
+
 /// A burst of writes from further clients, to keys of their own.
 pub const LOAD: Name = Name::new("load");
 
@@ -69,13 +74,43 @@ impl Load {
 }
 
 /// The argument of `lost_records`.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct LostRecords {
+    /// The only record that is lost or set back, such as `shards/0`. Default: all of them.
+    pub only: Option<String>,
     /// Age of the backup from which the service is restored. Without one, it comes back empty.
     pub backup: Option<HumanDuration>,
     /// Whether the service comes back while the nodes are still running. They must detect this.
     pub while_running: bool,
+}
+
+/// The argument of `changed_record`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChangedRecord {
+    /// The record, such as `disks/2`.
+    pub path: String,
+    /// Age of the content that it gets. Without one, it is deleted.
+    pub backup: Option<HumanDuration>,
+}
+
+/// The records that the nodes put back by themselves, or do without. `N` is a number.
+pub const SELF_HEALING: [&str; 8] =
+    ["nodes/N", "leases/N", "renewals/N", "disks/N", "domains/N", "losses/N", "cluster", "format"];
+/// The records that only a restore puts back.
+const RESTORED: [&str; 2] = ["shards/N", "placement"];
+
+/// Checks that a path has one of these forms.
+fn check_path(key: &str, path: &str, forms: &[&str]) -> Result<(), Problem> {
+    let form = match path.split_once('/') {
+        Some((parent, number)) if number.parse::<u16>().is_ok() => format!("{parent}/N"),
+        _ => path.to_owned(),
+    };
+    if forms.contains(&form.as_str()) && !path.ends_with('N') {
+        return Ok(());
+    }
+    Err(Problem::range(key, path, forms.join(", ")))
 }
 
 /// An action of the store with a target.
@@ -122,9 +157,18 @@ pub(super) fn check(
     let nodes = scenario.cluster.nodes;
     let members = scenario.topology().shards().saturating_mul(shard_size);
 
+    let check_age = |age: HumanDuration| scheduled.check_age("backup", age.0, &scenario.workload);
+
     let why = match action.name {
-        LOST_RECORDS if let Some(age) = argument::<LostRecords, _>(action)?.backup => {
-            return scheduled.check_age("backup", age.0, &scenario.workload);
+        LOST_RECORDS => {
+            let LostRecords { only, backup, .. } = argument(action)?;
+            only.map_or(Ok(()), |path| check_path("only", &path, &RESTORED))?;
+            return backup.map_or(Ok(()), check_age);
+        }
+        CHANGED_RECORD => {
+            let ChangedRecord { path, backup } = argument(action)?;
+            check_path("path", &path, &SELF_HEALING)?;
+            return backup.map_or(Ok(()), check_age);
         }
         SLOW_COORDINATION if argument::<HumanDuration, _>(action)?.0 == Duration::ZERO => {
             "changes nothing; give a delay".to_owned()

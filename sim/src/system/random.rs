@@ -27,11 +27,14 @@ use testbed::spec::scenario::{
 use testbed::units::HumanDuration;
 
 use self::themes::Theme;
-use super::action::{self, LOST_DISKS, SESSION_LOSS, SLOW_COORDINATION};
+use super::action::{
+    self, CHANGED_RECORD, DELETED_REGISTRATION, LOST_DISKS, SELF_HEALING, SESSION_LOSS,
+    SLOW_COORDINATION,
+};
 use super::{COORDINATION, ELECTOR, Settings, is_fenced, store};
 
 /// The types of faults that are drawn at any time. The others belong to a [`Theme`].
-const KINDS: [FaultKind; 13] = [
+const KINDS: [FaultKind; 15] = [
     FaultKind::Partition,
     FaultKind::Network,
     FaultKind::PowerLoss,
@@ -45,6 +48,8 @@ const KINDS: [FaultKind; 13] = [
     FaultKind::Action(SLOW_COORDINATION),
     FaultKind::SlowDisk,
     FaultKind::Disk,
+    FaultKind::Action(DELETED_REGISTRATION),
+    FaultKind::Action(CHANGED_RECORD),
 ];
 /// Pairs of replication factor and write quorum. (3, 2) is repeated to make it more likely.
 const SHAPES: [(usize, usize); 9] =
@@ -63,13 +68,15 @@ const DISK_FAULTS: [DiskFault; 4] =
 /// lease write, which no node can detect.
 const COPY_AGE_MS: RangeInclusive<u64> = 3_500..=5_000;
 /// Faults that may block a node's lease writes. They are never combined with old disk copies.
-const WITHOUT_LEASE_WRITES: [FaultKind; 6] = [
+const WITHOUT_LEASE_WRITES: [FaultKind; 8] = [
     FaultKind::Partition,
     FaultKind::Kill,
     FaultKind::Pause,
     FaultKind::Suspend,
     FaultKind::Action(SESSION_LOSS),
     FaultKind::Action(SLOW_COORDINATION),
+    FaultKind::Action(DELETED_REGISTRATION),
+    FaultKind::Action(CHANGED_RECORD),
 ];
 /// The session timeouts that are drawn: the server's default, and that of the other scenarios.
 const SESSION_TIMEOUTS: [&str; 2] = ["1s", "4s"];
@@ -275,7 +282,9 @@ impl FaultDraw<'_> {
         if theme == Theme::None && self.common.rng.random_bool(EPISODE_SHARE) {
             // The generator cannot draw the argument of an action.
             let mut kinds = KINDS.to_vec();
-            kinds.retain(|kind| *kind != FaultKind::Action(SLOW_COORDINATION));
+            kinds.retain(|kind| {
+                !matches!(*kind, FaultKind::Action(SLOW_COORDINATION | CHANGED_RECORD))
+            });
             return self.common.episode(&kinds);
         }
         faults
@@ -296,6 +305,25 @@ impl FaultDraw<'_> {
                 &SLOW_COORDINATION,
                 HumanDuration(common.delay(10..=2_000)).to_string(),
             ),
+            FaultKind::Action(CHANGED_RECORD) => {
+                // Without the record of its disk, a node that is down has to repair that disk.
+                let mut forms = SELF_HEALING.to_vec();
+                forms.retain(|form| *form != "disks/N" || self.replacements_left > 0);
+                let form = common.one_of(&forms);
+                self.replacements_left -= usize::from(form == "disks/N");
+
+                let number = match form {
+                    "losses/N" => common.shard(),
+                    _ => common.rng.random_range(1..=self.nodes),
+                };
+                let path = form.replace('N', &number.to_string());
+                let mut argument = toml::Table::from_iter([("path".to_owned(), path.into())]);
+                if form.contains('/') && common.rng.random_ratio(1, 3) {
+                    let age = HumanDuration(common.delay(10..=SECOND_MS));
+                    argument.insert("backup".to_owned(), age.to_string().into());
+                }
+                action::with(&CHANGED_RECORD, argument)
+            }
             FaultKind::Disk if self.replacements_left > 0 && common.rng.random_bool(0.5) => {
                 self.replacements_left -= 1;
                 let age = common.rng.random_range(COPY_AGE_MS);

@@ -7,9 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv::agent::lease_duration;
 use kv::coordination::registry::{self, Registered};
-use kv::coordination::{Change, CoordinationError, CreateMode, LeaseProof, Session, SessionEvent};
+use kv::coordination::{Change, CoordinationError, CreateMode, Session, SessionEvent};
 use kv_conformance::coordination as conformance;
 use kv_core::NodeId;
 use madsim::net::NetSim;
@@ -74,7 +73,7 @@ impl Fixture {
 
     /// Opens a session from a node.
     async fn connect(&self, node: usize) -> Arc<dyn Session> {
-        let client = SimCoordination::client(self.address, LeaseProof::NextWrite);
+        let client = SimCoordination::client(self.address);
         let connecting = async move { client.connect().await.expect("the service is there") };
         let session = self.nodes[node].spawn(connecting).await;
         Arc::from(session.expect("the node lives"))
@@ -139,20 +138,20 @@ fn the_simulated_service_conforms() {
             let service = service.clone();
             Box::pin(async move { service.expire_session(session) })
         });
-        let client = SimCoordination::client(fixture.address, LeaseProof::NextWrite);
+        let client = SimCoordination::client(fixture.address);
         let checking = fixture.nodes[0].spawn(conformance::check(client, expire));
         checking.await.expect("the node lives");
     });
 }
 
-/// Renews the lease as an agent does, once a quarter of the timeout has passed since the last
+/// Writes as an agent does, once a quarter of the timeout has passed since the last
 /// reply. Each successful write except the first proves that the session is kept from the time at
-/// which the previous one was sent (R16). Sends both times.
-async fn keep_lease(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSender<[Instant; 2]>) {
+/// which the previous one was sent. Sends both times.
+async fn keep_writing(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSender<[Instant; 2]>) {
     let mut before = None;
     loop {
         let sent_at = Instant::now();
-        if registry::renew_lease(session.as_ref(), NodeId(1), None, None).await.is_ok() {
+        if session.multi(vec![registry::set_report(NodeId(1), None)]).await.is_ok() {
             let proven = before.replace(sent_at);
             if proven.is_some_and(|before| kept_from.send([before, sent_at]).is_err()) {
                 return;
@@ -172,7 +171,7 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
         assert_eq!(registered, Ok(Registered::Yes));
 
         let (sender, mut kept_from) = mpsc::unbounded_channel();
-        fixture.nodes[0].spawn(keep_lease(session, sender));
+        fixture.nodes[0].spawn(keep_writing(session, sender));
         let mut proven = None;
         for _ in 0..5 {
             proven = kept_from.recv().await;
@@ -191,10 +190,10 @@ fn a_session_is_kept_from_the_write_before_the_last_answered_one() {
     });
 }
 
-/// The node renews its lease as an agent does. When it is disconnected, its session ends after its
-/// lease has. This holds for a cut in both directions and in either one.
+/// A node that is disconnected keeps its session for the timeout, and no longer than it must. This
+/// holds for a cut in both directions and in either one.
 #[test]
-fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
+fn a_node_that_is_cut_off_loses_its_session_after_the_timeout() {
     for (cut_to, cut_from) in [(true, true), (true, false), (false, true)] {
         for_each_seed(move || async move {
             let fixture = Fixture::new(2).await;
@@ -206,7 +205,7 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
 
             let mut events = record_events(&fixture.nodes[0], &cut_off);
             let (sender, mut kept_from) = mpsc::unbounded_channel();
-            fixture.nodes[0].spawn(keep_lease(cut_off.clone(), sender));
+            fixture.nodes[0].spawn(keep_writing(cut_off.clone(), sender));
             tokio::time::sleep(TIMEOUT * 2).await;
 
             let cut_at = Instant::now();
@@ -219,12 +218,12 @@ fn a_node_that_is_cut_off_loses_its_session_after_its_lease() {
             gone(watcher.as_ref(), "nodes/1").await;
             let gone_at = Instant::now();
 
-            let mut lease_end = cut_at;
+            let mut kept_until = cut_at;
             while let Ok([before, _]) = kept_from.try_recv() {
-                lease_end = before + lease_duration(TIMEOUT, DRIFT_PPM);
+                kept_until = before + TIMEOUT;
             }
-            assert!(lease_end > cut_at, "vacuous: there was no lease");
-            assert!(gone_at > lease_end, "the session ended within its lease");
+            assert!(kept_until > cut_at, "vacuous: no write has kept it");
+            assert!(gone_at >= kept_until, "the session ended early");
             // With one direction cut, the client must notice the missing replies before it stops
             // extending the session.
             assert!(gone_at < cut_at + TIMEOUT * 7 / 4, "{:?}", gone_at - cut_at);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kv::agent::{AgentEvent, AgentState, Command, Disk};
 use kv::config::Timing;
-use kv::coordination::{Coordination, CoordinationError, LeaseProof, Session};
+use kv::coordination::{Coordination, CoordinationError, Session};
 use kv::fs::memory::MemoryFileSystem;
 use kv_conformance::agent::{self, Agent};
 use kv_core::{Epoch, NodeId};
@@ -64,7 +64,7 @@ struct Fixture {
 impl Fixture {
     /// Starts the service and the agents of a cluster.
     async fn new(node_count: u64, shards: u16, replication_factor: usize) -> Self {
-        let coordination = SimCoordination::client(service_address(), LeaseProof::NextWrite);
+        let coordination = SimCoordination::client(service_address());
         Self::over(coordination, node_count, shards, replication_factor).await
     }
 
@@ -271,58 +271,40 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
     });
 }
 
-/// Client that assumes that the last successful write extends a session: a planted bug.
-struct Hasty(Arc<dyn Coordination>);
-
-#[async_trait]
-impl Coordination for Hasty {
-    async fn connect(&self) -> Result<Box<dyn Session>, CoordinationError> {
-        self.0.connect().await
-    }
-
-    fn lease_proof(&self) -> LeaseProof {
-        LeaseProof::Write
-    }
-}
-
-/// Disconnects a node as soon as its lease is renewed. Returns the end of the lease and that of the
-/// session.
-async fn cut_off_when_renewed(coordination: Arc<dyn Coordination>) -> [Instant; 2] {
-    let mut fixture = Fixture::over(coordination, 3, 1, 3).await;
-    for agent in &mut fixture.agents {
-        agent.shard().await;
-    }
-    tokio::time::sleep(TIMEOUT * 2).await;
-
-    let cut_off = &mut fixture.agents[0];
-    cut_off.heard();
-    let until = cut_off.next(|event| match event {
-        AgentEvent::Lease { until, .. } => Some(until),
-        _ => None,
-    });
-    let until = until.await;
-    let lease_end = cut_off.clock.moment(until);
-
-    fixture.cut_off(0);
-    assert!(lease_end > Instant::now(), "vacuous: there was no lease");
-    while fixture.service.session_of(NodeId(1)).is_some() {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    [lease_end, Instant::now()]
-}
-
-/// A node is disconnected at the worst moment. A lease that counts from the write before the last
-/// successful one ends in time. One that counts from the last one does not.
+/// The writer is cut off as soon as its lease is renewed, and an operator deletes its records or ends
+/// its session.
 #[test]
-fn a_lease_from_the_last_write_would_outlive_its_session() {
-    for seed in SEEDS {
-        let client = || SimCoordination::client(service_address(), LeaseProof::NextWrite);
-        let [lease_end, gone_at] = simulate(seed, move || cut_off_when_renewed(client()));
-        assert!(lease_end < gone_at, "seed {seed}: it outlives the session");
+fn no_member_sees_the_writer_gone_before_its_lease_has_ended() {
+    const RECORDS: [&str; 3] = ["nodes/1", "leases/1", "renewals/1"];
+    for deleted in 0..=RECORDS.len() {
+        for_each_seed(move || async move {
+            let mut fixture = Fixture::new(3, 1, 3).await;
+            for agent in &mut fixture.agents {
+                agent.shard().await;
+            }
+            tokio::time::sleep(TIMEOUT * 2).await;
 
-        let hasty = move || cut_off_when_renewed(Arc::new(Hasty(client())));
-        let [lease_end, gone_at] = simulate(seed, hasty);
-        assert!(lease_end > gone_at, "seed {seed}: the bug is not found");
+            let writer = &mut fixture.agents[0];
+            writer.heard();
+            let until = writer.next(|event| match event {
+                AgentEvent::Lease { until, .. } => Some(until),
+                _ => None,
+            });
+            let until = until.await;
+            let lease_end = writer.clock.moment(until);
+
+            fixture.cut_off(0);
+            if deleted == 0 {
+                fixture.service.expire_session(fixture.service.session_of(NodeId(1)).unwrap());
+            }
+            for path in &RECORDS[..deleted] {
+                assert!(fixture.service.tamper(path, None));
+            }
+            assert!(lease_end > Instant::now() + TIMEOUT / 2, "vacuous: there was no lease");
+
+            while fixture.agents[1].shard().await.writer_session.is_some() {}
+            assert!((lease_end..lease_end + TIMEOUT / 4).contains(&Instant::now()));
+        });
     }
 }
 

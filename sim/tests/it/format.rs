@@ -129,7 +129,7 @@ fn a_fault_has_one_start_one_kind_and_at_most_one_end() {
         refusal(&with_fault("at = \"1s\"\nafter = \"1 ok writes\"\nkill = \"any\"")),
         "bad.toml:2: a fault needs exactly one of at, when, after; it has at, after"
     );
-    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, clock, slow_disk, disk, slow_threads, reset, hold, session_loss, replace_member, drain, reshard, remove_member, admin, load, lost_disks, lost_machine, lost_records, slow_coordination";
+    let kinds = "partition, network, power_loss, kill, restart, stop, pause, suspend, clone, clock, slow_disk, disk, slow_threads, reset, hold, session_loss, replace_member, drain, reshard, remove_member, admin, changed_record, deleted_registration, load, lost_disks, lost_machine, lost_records, slow_coordination";
     assert_eq!(
         refusal(&with_fault("at = \"1s\"")),
         format!("bad.toml:2: a fault needs exactly one of {kinds}; it has none")

@@ -33,6 +33,7 @@ const SHARED: &[(&str, &[&str])] = &[
     ("docs/testbed/glossary.md", &["splitbrain-testbed"]),
     ("examples/", &["splitbrain"]),
     ("examples/counter.rs", &["kv"]),
+    ("kv/etcd/proto/", &["xtask"]),
     ("kv/fuzz/", &["kv-core", "sim"]),
     ("kv/proto/", &["xtask"]),
     ("kv/server/tests/it/support/", &["kv"]),

@@ -1,5 +1,5 @@
-//! `kv/proto/kv.descriptors`, from which the messages and services are generated, is what
-//! `kv.proto` compiles to.
+//! The descriptors, from which the messages and services are generated, are what the `.proto` files
+//! compile to.
 
 use std::fs;
 use std::path::Path;
@@ -8,13 +8,16 @@ use prost::Message as _;
 
 #[test]
 fn descriptors_are_current() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kv/proto");
-    let compiled = protox::compile(["kv.proto"], [&directory]).unwrap().encode_to_vec();
-    let file = directory.join("kv.descriptors");
-    if std::env::var_os("BLESS").is_some() {
-        fs::write(&file, &compiled).unwrap();
-    }
+    for (directory, name) in [("../kv/proto", "kv"), ("../kv/etcd/proto", "etcd")] {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+        let source = format!("{name}.proto");
+        let compiled = protox::compile([&source], [&directory]).unwrap().encode_to_vec();
+        let file = directory.join(format!("{name}.descriptors"));
+        if std::env::var_os("BLESS").is_some() {
+            fs::write(&file, &compiled).unwrap();
+        }
 
-    let is_current = fs::read(&file).unwrap() == compiled;
-    assert!(is_current, "kv.proto has changed; run `BLESS=1 cargo test -p xtask descriptors`");
+        let is_current = fs::read(&file).unwrap() == compiled;
+        assert!(is_current, "{source} has changed; run `BLESS=1 cargo test -p xtask descriptors`");
+    }
 }

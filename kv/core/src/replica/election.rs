@@ -248,7 +248,14 @@ impl Member {
             return;
         }
 
-        if let Some(node) = self.fencing.choose(sealing, &seen.record, &self.ended) {
+        // R17: while the elector waits for its successor, the others count, but are not chosen.
+        let mut passed_over = self.ended.clone();
+        if let Some(successor) = self.successor.filter(|_| sealing.waits_for_more) {
+            let others = sealing.sealed.iter().filter(|(node, _)| **node != successor);
+            passed_over.extend(others.map(|(node, voter)| (*node, voter.session)));
+        }
+
+        if let Some(node) = self.fencing.choose(sealing, &seen.record, &passed_over) {
             let session = sealing.sealed[&node].session;
             let mut record = seen.record.clone();
             record.epoch = sealing.epoch;
@@ -287,6 +294,7 @@ impl Member {
     /// Returns to `Idle`, and releases the lock or stops waiting for it.
     pub(super) fn end_election(&mut self, effects: &mut Vec<Effect>) {
         self.election = Election::Idle;
+        self.successor = None;
         effects.push(Effect::CancelTimer(Timer::Election));
         effects.push(Effect::CancelTimer(Timer::Seal));
         effects.push(Effect::Unlock);

@@ -30,6 +30,7 @@ impl Member {
             durability: Durability::recovered(promised, end),
             committed: recovered.applied,
             election: Election::Idle,
+            successor: None,
             repair: (recovered.suspect && recovered.fencing.repairs_disks()).then(Repair::default),
             waiting_reads: BTreeMap::new(),
         }

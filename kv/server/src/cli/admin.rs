@@ -34,8 +34,29 @@ enum Action {
     Status(Cluster),
     #[command(flatten)]
     Change(Change),
+    HandOver(HandOver),
     Describe(recovery::Describe),
     RestoreRecords(recovery::RestoreRecords),
+}
+
+/// Hand the writer's role of a shard to another member.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kv admin hand-over --shard 1
+  kv admin hand-over --to 3
+
+The writer answers the writes that it has accepted, and then releases the role. Clients wait for a
+moment, and no request fails.")]
+struct HandOver {
+    /// Change the writer of this shard [default: the shard of --to, or the only shard].
+    #[arg(long, value_name = "NUMBER", value_parser = shard_id)]
+    shard: Option<ShardId>,
+    /// Make this node the writer [default: the member with the longest log].
+    #[arg(long, value_name = "NODE", value_parser = node_id)]
+    to: Option<NodeId>,
+    #[command(flatten)]
+    cluster: Cluster,
 }
 
 #[derive(Debug, Subcommand)]
@@ -223,30 +244,49 @@ fn shard_id(text: &str) -> Result<ShardId, &'static str> {
 impl Admin {
     /// Whether the command submits a request to change the cluster.
     pub(super) fn is_change(&self) -> bool {
-        matches!(&self.action, Action::Change(_))
+        matches!(&self.action, Action::Change(_) | Action::HandOver(_))
     }
 
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         match self.action {
             Action::Status(cluster) => cluster.print_status().await,
             Action::Change(change) => change.run().await,
+            Action::HandOver(hand_over) => hand_over.run().await,
             Action::Describe(describe) => describe.run().await,
             Action::RestoreRecords(restore) => restore.run().await,
         }
     }
 }
 
+/// The exit code of a command that changes the cluster.
+fn exit_of(result: Result<(), AdminError>) -> anyhow::Result<Exit> {
+    match result {
+        Ok(()) => Ok(Exit::Done),
+        Err(error @ AdminError::Unknown(_)) => {
+            print_error(&error.to_string(), None);
+            Ok(Exit::Unknown)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl HandOver {
+    async fn run(self) -> anyhow::Result<Exit> {
+        let handed = self.cluster.client()?.hand_over(self.shard, self.to).await;
+        exit_of(handed.map(|(shard, writer)| {
+            print(&if self.cluster.target.json {
+                json!({ "shard": shard.0, "writer": writer.0 }).to_string()
+            } else {
+                format!("done: {writer} is the writer of shard {shard}")
+            });
+        }))
+    }
+}
+
 impl Change {
     async fn run(self) -> anyhow::Result<Exit> {
         let (command, options) = self.into_command();
-        match options.run(&command, options.cluster.client()?).await {
-            Ok(()) => Ok(Exit::Done),
-            Err(error @ AdminError::Unknown(_)) => {
-                print_error(&error.to_string(), None);
-                Ok(Exit::Unknown)
-            }
-            Err(error) => Err(error.into()),
-        }
+        exit_of(options.run(&command, options.cluster.client()?).await)
     }
 
     fn into_command(self) -> (Command, Options) {

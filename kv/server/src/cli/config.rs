@@ -16,7 +16,6 @@ mod sections;
 mod security;
 
 pub(super) use check::CheckedConfig;
-pub(super) use sections::CoordinationKind;
 use sections::{
     ClusterSection, CoordinationSection, HttpSection, LogSection, NodeSection, StorageSection,
     TimingSection,
@@ -48,6 +47,9 @@ impl ConfigFile {
         let paths = [
             ("node.data", &mut config.node.data),
             ("coordination.auth_file", &mut config.coordination.auth_file),
+            ("coordination.tls_ca", &mut config.coordination.tls_ca),
+            ("coordination.tls_cert", &mut config.coordination.tls_cert),
+            ("coordination.tls_key", &mut config.coordination.tls_key),
             ("tls.cert", &mut config.tls.cert),
             ("tls.key", &mut config.tls.key),
             ("tls.client_ca", &mut config.tls.client_ca),

@@ -13,11 +13,7 @@ static KNOWN: OnceLock<Vec<EngineKind>> = OnceLock::new();
 
 /// Adds engines. It must be called before the others.
 pub(super) fn add(more: &[EngineKind]) {
-    let known = [EngineKind::BUILT_IN, more].concat();
-    for (index, kind) in known.iter().enumerate() {
-        assert!(!known[..index].contains(kind), "two engines have the name {kind}");
-    }
-    KNOWN.get_or_init(|| known);
+    KNOWN.get_or_init(|| EngineKind::built_in_and(more));
 }
 
 pub(super) fn known() -> &'static [EngineKind] {

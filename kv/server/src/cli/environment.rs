@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
 use anyhow::Context as _;
 use kv::config::{NodeConfig, Timing};
 use kv::coordination::Coordination;
@@ -26,7 +25,7 @@ pub(super) enum Service {
     /// Runs in this process, which must stop when its disk fails.
     Embedded(Embedded),
     /// Runs on its own servers.
-    ZooKeeper(ZooKeeper),
+    Remote(Arc<dyn Coordination>),
 }
 
 impl Service {
@@ -36,23 +35,10 @@ impl Service {
         Ok(Self::Embedded(service))
     }
 
-    /// Connects to ZooKeeper, with the identity in a file if there is one. With `must_be_private`,
-    /// refuses records that anyone can change.
-    pub(super) fn zookeeper(
-        servers: &ZooKeeperAddress,
-        auth_file: Option<&Path>,
-        must_be_private: bool,
-        timing: &Timing,
-    ) -> anyhow::Result<Self> {
-        let identity = auth_file.map(Identity::from_file).transpose()?;
-        let zookeeper = ZooKeeper::new(servers.clone(), identity, timing.session_timeout);
-        Ok(Self::ZooKeeper(if must_be_private { zookeeper.only_private() } else { zookeeper }))
-    }
-
     pub(super) fn coordination(&self) -> Arc<dyn Coordination> {
         match self {
             Self::Embedded(service) => Arc::new(service.clone()),
-            Self::ZooKeeper(service) => Arc::new(service.clone()),
+            Self::Remote(service) => service.clone(),
         }
     }
 
@@ -60,7 +46,7 @@ impl Service {
     pub(super) async fn broken(&self) -> Broken {
         match self {
             Self::Embedded(service) => service.broken().await,
-            Self::ZooKeeper(_) => std::future::pending().await,
+            Self::Remote(_) => std::future::pending().await,
         }
     }
 }

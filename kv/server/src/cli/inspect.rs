@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use kv::client::{Client, ReplicaChoice};
-use kv::credentials::{Credentials, cluster_name};
+use kv::credentials::cluster_name;
 use kv::error::{ClientError, Outcome};
 use kv::status::{ClusterMap, ImportProgress, ShardView, Status};
 use kv::units::ByteSize;
@@ -107,24 +107,25 @@ pub(super) struct Info {
 impl Info {
     pub(super) async fn run(self) -> anyhow::Result<Exit> {
         let access = self.target.credentials.load()?;
-        let map = match self.target.connect(ReplicaChoice::Random, &access).await {
+        let client = match self.target.connect(ReplicaChoice::Random, &access).await {
             Ok(client) if self.watch.watch => {
-                return self.watch.run(client, &self.target, &access).await;
+                return self.watch.run(client, &self.target).await;
             }
-            Ok(client) => client.cluster().clone(),
+            Ok(client) => client,
             Err(fail) => {
                 output::failed(&fail, self.target.json);
                 return Ok(Exit::Failed);
             }
         };
 
-        let mut nodes = fetch_statuses(&map, self.target.timeout, &access).await;
+        let map = client.cluster().clone();
+        let mut nodes = fetch_statuses(&client, self.target.timeout).await;
         if !self.digest {
             print(&describe(&map, &nodes, self.target.json));
             return Ok(Exit::Done);
         }
 
-        let comparisons = compare::all(&map, &nodes, &access).await?;
+        let comparisons = compare::all(&client, &nodes).await?;
         for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
             status.digest = comparisons.iter().find_map(|it| it.digests.get(&status.node)).copied();
         }
@@ -153,17 +154,13 @@ pub(super) struct NodeReport {
 }
 
 /// Requests the status of all nodes of the map, concurrently.
-pub(super) async fn fetch_statuses(
-    map: &ClusterMap,
-    timeout: Duration,
-    access: &Credentials,
-) -> Vec<NodeReport> {
+pub(super) async fn fetch_statuses(client: &Client, timeout: Duration) -> Vec<NodeReport> {
     let timeout = timeout.min(Duration::from_secs(2)); // One dead node must not delay the result.
-    let digest = false;
+    let map = client.cluster();
 
     let requests = map.nodes.iter().map(async |(id, address)| {
         // Another node, even of another cluster, may have taken the address.
-        let info = Client::info(address, timeout, digest, access).await.ok().filter(|info| {
+        let info = client.info_of(*id, timeout).await.ok().filter(|info| {
             let is_of_cluster = info.cluster.id.zip(map.id).is_none_or(|(found, own)| found == own);
             is_of_cluster && info.status.as_ref().is_none_or(|status| status.node == *id)
         });

@@ -195,7 +195,7 @@ impl Session {
     async fn info(&mut self) {
         match self.client.refresh().await {
             Ok(()) => {
-                let nodes = fetch_statuses(self.client.cluster(), self.timeout, &self.access).await;
+                let nodes = fetch_statuses(&self.client, self.timeout).await;
                 print(&describe(self.client.cluster(), &nodes, self.json));
             }
             Err(fail) => output::failed(&fail, self.json),

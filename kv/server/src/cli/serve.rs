@@ -1,4 +1,4 @@
-//! `kv serve`: one node, either standalone or, with ZooKeeper, as a member of a cluster.
+//! `kv serve`: one node, either standalone or, with a coordination service, as a member of a cluster.
 
 use std::net::IpAddr;
 use std::num::ParseIntError;
@@ -10,7 +10,6 @@ use crate::admission::Admission;
 use crate::grpc::start_node;
 use crate::http::{HttpServer, KnownHosts};
 use crate::security::{Security, SecurityFiles, from_source};
-use crate::zookeeper::ZooKeeperAddress;
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use kv::agent::AgentState;
@@ -32,11 +31,12 @@ use tracing::{info, warn};
 
 use super::arguments::{self, seed};
 use super::cluster_flags::ClusterFlags;
-use super::config::{CheckedConfig, ConfigFile, CoordinationKind};
+use super::config::{CheckedConfig, ConfigFile};
 use super::environment::{EMBEDDED_DIR, Service, environment_for_serve};
 use super::events::{EventFile, MessageFile};
 use super::log::{self, Log};
 use super::process::{self, StopRequests};
+use super::services::{Location, ServiceFlags};
 use super::{Exit, engines, print, usage};
 
 /// Time that a node waits during a graceful shutdown for another one to take over the writer role.
@@ -47,7 +47,7 @@ const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Maximum time for the last replies over HTTP.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Time without contact to ZooKeeper after which a warning is logged.
+/// Time without contact to the coordination service after which a warning is logged.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a node.
@@ -58,12 +58,13 @@ Examples:
   kv serve --config kv.toml
   kv serve --config kv.toml --print-config
   kv serve --data ./data --node-id 2 --listen 127.0.0.1:7002 \\
-      --zookeeper zk1:2181,zk2:2181,zk3:2181/splitbrain
+      --coordination zookeeper://zk1:2181,zk2:2181,zk3:2181/splitbrain
+  kv serve --data ./data --coordination etcd://e1:2379,e2:2379,e3:2379/splitbrain
 
 Flags override the config file. kv.example.toml describes every setting, and --print-config shows
 the effective values.
 
-Without --zookeeper, the node runs standalone and owns every slot. With it, the node joins the
+Without --coordination, the node runs standalone and owns every slot. With it, the node joins the
 cluster registered under that path. The shards are created once enough nodes for all of them have
 registered.
 
@@ -95,18 +96,12 @@ pub(super) struct Serve {
     /// Set the node ID; a data directory is permanently tied to its ID [default: 1].
     #[arg(long, value_name = "NUMBER", value_parser = arguments::node_id)]
     node_id: Option<NodeId>,
-    /// Join the cluster coordinated by these ZooKeeper servers, under this chroot.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
-    zookeeper: Option<ZooKeeperAddress>,
-    /// Authenticate to ZooKeeper with the credentials in this file (one line, USER:PASSWORD), and
-    /// restrict the cluster's records to that user.
-    #[arg(long, value_name = "FILE")]
-    zookeeper_auth_file: Option<PathBuf>,
-    /// Accept world-writable ZooKeeper records even though the node authenticates its callers.
-    #[arg(long)]
-    allow_open_zookeeper: bool,
-    /// Set the ZooKeeper session timeout, which is about the time to detect a dead writer [default:
-    /// 1s].
+    #[command(flatten)]
+    service: ServiceFlags,
+    /// Accept records that anyone can change even though the node authenticates its callers.
+    #[arg(long, alias = "allow-open-zookeeper")]
+    allow_open_coordination: bool,
+    /// Set the session timeout, which is about the time to detect a dead writer [default: 1s].
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]
     session_timeout: Option<Duration>,
     /// Create the cluster with this many shards [default: 1].
@@ -168,7 +163,7 @@ impl Serve {
             None => usage(error),
         })?;
 
-        let is_standalone = checked.zookeeper.is_none();
+        let is_standalone = checked.service.is_none();
         let advise = |error| if is_standalone { without_peers(error) } else { error };
 
         let present = engines::in_dir(&checked.data.join("node")).map_err(advise)?;
@@ -238,13 +233,16 @@ impl Serve {
         set(&mut storage.wal_segment, self.wal_segment_mib);
 
         let coordination = &mut config.coordination;
-        if let Some(address) = self.zookeeper {
-            coordination.kind = CoordinationKind::Zookeeper;
+        if let Some(Location { kind, address }) = self.service.location() {
+            coordination.kind = Some(*kind);
             coordination.servers = Some(address.to_string());
         }
-        coordination.allow_open |= self.allow_open_zookeeper;
-        let auth_file = self.zookeeper_auth_file;
-        coordination.auth_file = auth_file.or(coordination.auth_file.take());
+        coordination.allow_open |= self.allow_open_coordination;
+        let files = self.service.files;
+        coordination.auth_file = files.auth_file.or(coordination.auth_file.take());
+        coordination.tls_ca = files.tls_ca.or(coordination.tls_ca.take());
+        coordination.tls_cert = files.tls_cert.or(coordination.tls_cert.take());
+        coordination.tls_key = files.tls_key.or(coordination.tls_key.take());
         let session_timeout = self.session_timeout.map(HumanDuration);
         set(&mut coordination.session_timeout, session_timeout);
 
@@ -277,7 +275,8 @@ struct Process {
     http_hosts: Vec<String>,
     /// Flags with which a client reaches the node.
     client_flags: String,
-    zookeeper: Option<ZooKeeperAddress>,
+    /// `None` for the embedded service.
+    location: Option<Location>,
     admission: Admission,
     service: Service,
     access: Credentials,
@@ -291,14 +290,14 @@ impl Process {
     /// Starts the log, loads the credentials, and opens the coordination service and the files for
     /// recording.
     fn new(config: ConfigFile, checked: CheckedConfig, hangups: Signal) -> anyhow::Result<Self> {
-        let CheckedConfig { data, node, zookeeper, log: filter, .. } = checked;
+        let CheckedConfig { data, node, service: location, log: filter, .. } = checked;
         let stop_requests = StopRequests::watch().context("cannot wait for signals")?;
         let log = Arc::new(log::start(filter, config.log.format));
         process::prepare(&config.limits)?;
 
         let needs_private_records = config.needs_private_records();
         let files = SecurityFiles { tls: config.tls, auth: config.auth };
-        let is_alone = zookeeper.is_none();
+        let is_alone = location.is_none();
         let loaded = Security::load(&files, node.id, is_alone).map_err(usage)?;
         for warning in &loaded.warnings {
             log.say(&format!("warning: {warning}"));
@@ -306,11 +305,12 @@ impl Process {
         tokio::spawn(loaded.reloader.run(hangups));
         let access = from_source(loaded.access, config.node.source_address);
 
-        let service = match &zookeeper {
+        let service = match &location {
             None => Service::embedded(&data.join(EMBEDDED_DIR), &node.timing)?,
-            Some(servers) => {
-                let auth_file = config.coordination.auth_file.as_deref();
-                Service::zookeeper(servers, auth_file, needs_private_records, &node.timing)?
+            Some(location) => {
+                let files = config.coordination.files();
+                let timeout = node.timing.session_timeout;
+                Service::Remote(location.open(&files, timeout, needs_private_records)?)
             }
         };
         process::make_private(&data)?;
@@ -337,7 +337,7 @@ impl Process {
             data,
             http: config.http.listen,
             http_hosts: config.http.hosts,
-            zookeeper,
+            location,
             service,
             events,
             messages: messages.map(Arc::new),
@@ -360,8 +360,8 @@ impl Process {
         self.print_addresses(http.as_ref());
 
         // This task ends with the node's agent. It does not report the end of the node.
-        if let Some(servers) = self.zookeeper.clone() {
-            tokio::spawn(warn_if_disconnected(node.agent_state(), servers));
+        if let Some(location) = self.location.clone() {
+            tokio::spawn(warn_if_disconnected(node.agent_state(), location));
         }
 
         tokio::select! {
@@ -479,8 +479,8 @@ pub(super) async fn serve_http(
     Ok(HttpServer::start(listen, admission, handle, node.agent_state(), client, hosts).await?)
 }
 
-/// Logs a warning each time that contact to ZooKeeper is lost for too long. Ends with the node.
-async fn warn_if_disconnected(mut states: watch::Receiver<AgentState>, servers: ZooKeeperAddress) {
+/// Logs a warning each time that contact to the service is lost for too long. Ends with the node.
+async fn warn_if_disconnected(mut states: watch::Receiver<AgentState>, service: Location) {
     let is_silent =
         |state: &AgentState| matches!(state, AgentState::Connecting | AgentState::Disconnected(_));
 
@@ -490,9 +490,9 @@ async fn warn_if_disconnected(mut states: watch::Receiver<AgentState>, servers: 
             continue;
         }
 
-        warn!("no answer from ZooKeeper at {servers}; the node keeps trying");
+        warn!("no answer from {service}; the node keeps trying");
         if states.wait_for(|state| !is_silent(state)).await.is_ok() {
-            info!("ZooKeeper at {servers} answers");
+            info!("{service} answers");
         }
     }
 }

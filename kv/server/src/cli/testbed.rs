@@ -4,14 +4,13 @@
 //! reports, and the final placement.
 
 mod client;
-mod zookeeper;
+mod coordination;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::zookeeper::ZooKeeperAddress;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -30,6 +29,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::arguments::{address, duration, node_id};
+use super::services::ServiceFlags;
 use super::{Exit, print, usage};
 
 /// Timeout of a status request.
@@ -92,9 +92,8 @@ enum Command {
     },
     /// Print an event whenever a shard's election lock gets a new holder.
     Electors {
-        /// ZooKeeper servers and the cluster's chroot.
-        #[arg(long)]
-        zookeeper: ZooKeeperAddress,
+        #[command(flatten)]
+        service: ServiceFlags,
         /// Watch this many shards.
         #[arg(long)]
         shards: u64,
@@ -104,9 +103,8 @@ enum Command {
         /// Node ID.
         #[arg(value_parser = node_id)]
         node: NodeId,
-        /// ZooKeeper servers and the cluster's chroot.
-        #[arg(long)]
-        zookeeper: ZooKeeperAddress,
+        #[command(flatten)]
+        service: ServiceFlags,
     },
 }
 
@@ -137,8 +135,10 @@ impl Testbed {
             }
             Command::Settle { cluster, session_timeout } => cluster.settle(session_timeout).await?,
             Command::Final { cluster, timeout } => cluster.print_final_state(timeout).await?,
-            Command::Electors { zookeeper, shards } => zookeeper::electors(zookeeper, shards).await,
-            Command::Expiry { node, zookeeper } => zookeeper::expiry(zookeeper, node).await,
+            Command::Electors { service, shards } => {
+                coordination::electors(&service, shards).await?
+            }
+            Command::Expiry { node, service } => coordination::expiry(&service, node).await?,
         }
         Ok(Exit::Done)
     }

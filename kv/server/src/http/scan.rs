@@ -66,5 +66,6 @@ fn scan_of(parameters: &Parameters) -> Result<Scan, BadRequest> {
         values,
         limit: limit?,
         level: parameters.level()?,
+        ..Scan::default()
     })
 }

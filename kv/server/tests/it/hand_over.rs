@@ -1,4 +1,4 @@
-//! A node steps down during a graceful shutdown, and no client's request fails.
+//! A node steps down on request or during a graceful shutdown, and no client's request fails.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv::client::{Client, ClientConfig};
+use kv::client::{AdminError, Client, ClientConfig};
 use kv::config::ClusterConfig;
 use kv::coordination::embedded::Embedded;
 use kv::error::Outcome;
 use kv::node::Node;
 use kv::node::shutdown::ShutdownResult;
-use kv_core::{Fencing, Level, NodeId};
+use kv_core::{Fencing, Level, NodeId, ShardId};
 
 use crate::support::nodes::{start, timing};
 use crate::support::ports::free_addresses;
@@ -140,4 +140,43 @@ async fn writer_without_a_successor_still_stops() {
     cluster.nodes.clear();
     let patience = Duration::from_millis(700);
     assert_eq!(stopping.stop(patience).await.unwrap(), ShutdownResult::NoSuccessor);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_role_goes_to_the_chosen_member_and_no_request_fails() {
+    let cluster = Cluster::start(5, 3).await;
+    let mut client = cluster.client(0);
+    writer(&mut client).await;
+
+    let is_over = Arc::new(AtomicBool::new(false));
+    let work =
+        |number| tokio::spawn(work(cluster.client(1 + number as u64), number, is_over.clone()));
+    let tasks: Vec<_> = (0..CLIENTS).map(work).collect();
+
+    for to in [5, 3, 3, 4, 1].map(NodeId) {
+        assert_eq!(client.hand_over(None, Some(to)).await, Ok((ShardId(0), to)));
+        assert_eq!(writer(&mut client).await, to);
+    }
+    let (_, any) = client.hand_over(None, None).await.unwrap();
+    assert_ne!(any, NodeId(1));
+
+    is_over.store(true, Ordering::Relaxed);
+    for task in tasks {
+        assert!(task.await.unwrap().0 > 0, "vacuous: a client did nothing");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_role_stays_if_the_chosen_member_cannot_take_it() {
+    let mut cluster = Cluster::start(3, 2).await;
+    let mut client = cluster.client(0);
+    assert_eq!(writer(&mut client).await, NodeId(1));
+    drop(cluster.take(NodeId(3)));
+    writer(&mut client).await;
+
+    for (shard, to, why) in [(0, 3, "n3 is "), (0, 9, "n9 is no voter"), (4, 2, "no shard s4")] {
+        let refused = client.hand_over(Some(ShardId(shard)), Some(NodeId(to))).await;
+        assert_matches!(refused, Err(AdminError::Refused(said)) if said.contains(why));
+    }
+    assert_eq!(client.cluster().shards[&ShardId(0)].writer, Some(NodeId(1)));
 }

@@ -8,14 +8,14 @@ use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv::agent::lease_duration;
 use kv::coordination::registry::{self, Registered};
 use kv::coordination::{
     Change, Coordination, CoordinationError, CreateMode, Session, SessionEvent,
 };
 use kv_conformance::coordination as conformance;
 use kv_core::{NodeId, SessionId};
-use kv_server::zookeeper::{Identity, ZooKeeper};
+use kv_server::service::read_login;
+use kv_server::zookeeper::ZooKeeper;
 
 use crate::support::proxy::Proxy;
 use crate::support::zookeeper;
@@ -176,7 +176,7 @@ async fn a_restart_of_the_server_forgets_nothing() {
 
 #[tokio::test]
 #[ignore = "long, needs ZooKeeper"]
-async fn partitioned_session_expires_after_its_lease() {
+async fn partitioned_session_expires_after_its_timeout() {
     let server = Server::start();
     let proxy = Proxy::start(server.address()).await;
     let service = client(&proxy.address());
@@ -184,8 +184,8 @@ async fn partitioned_session_expires_after_its_lease() {
     let watcher = client(&server.address()).connect().await.unwrap();
     let registered = registry::register(cut_off.as_ref(), NodeId(1), "a:1", &[], None).await;
     assert_eq!(registered, Ok(Registered::Yes));
-    let lease_end = Instant::now() + lease_duration(cut_off.timeout(), 0);
-    registry::renew_lease(cut_off.as_ref(), NodeId(1), None, None).await.unwrap();
+    let kept_until = Instant::now() + cut_off.timeout();
+    cut_off.multi(set("leases/1")).await.unwrap();
 
     proxy.cut();
     let asked_at = Instant::now();
@@ -197,7 +197,7 @@ async fn partitioned_session_expires_after_its_lease() {
     assert_eq!(refused, Err(CoordinationError::Unreachable));
 
     gone(watcher.as_ref(), "nodes/1").await;
-    assert!(Instant::now() > lease_end, "the session ended within its lease");
+    assert!(Instant::now() > kept_until, "the session ended early");
     let silent = tokio::time::timeout(SESSION_TIMEOUT * 2, cut_off.event()).await;
     assert!(silent.is_err(), "no server can report it yet: {silent:?}");
 
@@ -281,7 +281,7 @@ async fn znodes_are_private_to_their_identity() {
     let identity = |text: &str| {
         let file = dir.path().join("identity");
         std::fs::write(&file, text).unwrap();
-        Some(Identity::from_file(&file).unwrap())
+        Some(read_login(&file).unwrap())
     };
     let address = format!("{}/closed", server.address());
     let at = |identity| ZooKeeper::new(address.parse().unwrap(), identity, SESSION_TIMEOUT);

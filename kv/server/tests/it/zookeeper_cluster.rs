@@ -120,14 +120,14 @@ fn all_nodes_asked_to_stop_at_once_stop_soon() {
 fn cluster_recovers_when_zookeeper_returns() {
     let mut cluster = Cluster::start(Server::start(), SESSION_TIMEOUT, 2);
 
-    cluster.zookeeper.kill();
+    cluster.service.kill();
     // Longer than a session survives without a server. The writer's lease ends, so `lease` reads
     // wait. Writes need no lease.
     cluster.wait_for_writes(10);
     std::thread::sleep(Duration::from_secs(3));
 
-    cluster.zookeeper.run();
-    cluster.zookeeper.wait();
+    cluster.service.run();
+    cluster.service.wait();
     cluster.wait_for_writes(10);
 
     let (node, _) = cluster.kill_writer();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kv_core::{SLOT_COUNT, SlotRange};
 use kv_testbed::order::{AdminAction, Resharding};
 use rand::RngExt as _;
-
+use rand::seq::IndexedRandom as _;
 use testbed::spec::scenario::{End, Fault, Group, Pick, ScheduledFault, Start, Target};
 use testbed::units::HumanDuration;
 
@@ -38,9 +38,10 @@ struct Disaster {
 
 impl Disaster {
     /// The backup is made at the start of the fault, so its age delays the loss.
-    fn lost_records(LostRecords { backup, while_running }: LostRecords) -> Self {
+    fn lost_records(LostRecords { only, backup, while_running }: LostRecords) -> Self {
         let mut fields =
             toml::Table::from_iter([("while_running".to_owned(), while_running.into())]);
+        fields.extend(only.map(|path| ("only".to_owned(), path.into())));
         fields.extend(backup.map(|age| ("backup".to_owned(), age.to_string().into())));
 
         let delay_ms = backup.map_or(0, |age| super::millis(age.0));
@@ -82,7 +83,14 @@ impl FaultDraw<'_> {
 
                 let age = Duration::from_millis(self.common.rng.random_range(1..=OUTAGE_MS_MAX));
                 let backup = self.common.rng.random_bool(0.6).then_some(age);
+                let single = [format!("shards/{}", self.common.shard()), "placement".to_owned()];
+                let only = self
+                    .common
+                    .rng
+                    .random_bool(0.4)
+                    .then(|| single.choose(self.common.rng).cloned());
                 Some(Disaster::lost_records(LostRecords {
+                    only: only.flatten(),
                     backup: backup.map(HumanDuration),
                     while_running,
                 }))

@@ -91,3 +91,21 @@ fn pasted_commands_work_and_down_removes_everything() {
     project.run("THIRD_SHARD=0 docker compose down -v");
     assert_eq!(project.count("docker volume ls"), 0);
 }
+
+#[test]
+#[ignore = "nightly, needs Compose"]
+fn the_cluster_runs_on_etcd_and_kv_works_on_the_host() {
+    let project = Project::new();
+    offline_images(&project.0.path(""), &["--only", "etcd"]);
+    let _alone = alone();
+
+    project.run(block_after(GUIDE, "## Use etcd"));
+    assert_eq!(project.count("docker ps"), 7, "etcd and six nodes");
+
+    let ended = project.run(
+        "bin/kv set greeting hello --node 127.0.0.1:7002; bin/kv info --node 127.0.0.1:7002
+         bin/kv get greeting --node 127.0.0.1:7005",
+    );
+    assert!(ended.text.trim_end().ends_with("hello"), "{}", ended.text);
+    assert_eq!(ended.text.matches(" ok ").count(), 6, "{}", ended.text);
+}

@@ -110,3 +110,15 @@ fn r36_a_slow_writer_hands_over_without_waiting_for_its_writes() {
     cluster.assert_writer_in(&[n(2), n(3)]);
     cluster.assert_fine();
 }
+
+#[test]
+fn the_chosen_successor_wins_a_tie_that_it_would_lose() {
+    for successor in [2, 3] {
+        let mut cluster = cluster(3, 2);
+        cluster.write_one(n(1));
+        cluster.input(n(1), Input::HandOver(n(successor)));
+        cluster.settle();
+        assert_eq!(cluster.writer(), Some(n(successor)));
+        cluster.assert_fine();
+    }
+}

@@ -7,14 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use kv::config::Timing;
-use kv::coordination::{Coordination as _, Session};
+use kv::coordination::Session;
 use kv::operator::describe::Description;
 use kv::operator::restore::{Lost, RestoreError, Restored, RestoredShard, restore_records};
 use kv_core::NodeId;
 use kv_core::placement::{names, slot_list};
 
 use crate::cli::engines;
-use crate::zookeeper::{Identity, ZooKeeper, ZooKeeperAddress};
+use crate::cli::services::ServiceFlags;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -56,13 +56,14 @@ async fn describe(directory: &Path) -> anyhow::Result<Description> {
 Example:
   kv admin restore-records --zookeeper 127.0.0.1:2181/splitbrain ./n1 n2.json n3.json --dry-run
 
-Use this command if ZooKeeper has lost its data or was restored from an older copy:
-  1. Stop all nodes, if possible before ZooKeeper is back.
+Use this command if the coordination service has lost its data or was restored from an older copy:
+  1. Stop all nodes, if possible before the service is back.
   2. On each machine, run `kv admin describe DIR > FILE`, and collect the files.
   3. Run this command once with all files or directories. It replaces the records atomically.
   4. Start the nodes.
 
-If the directories of all nodes are included, no acknowledged write is lost.")]
+If the directories of all nodes are included, no acknowledged write is lost. A standalone node
+and `kv cluster` keep their records with their data, and need no --coordination.")]
 pub(super) struct RestoreRecords {
     /// Data directories of stopped nodes, or files written by `kv admin describe`.
     #[arg(value_name = "DIR|FILE", required = true)]
@@ -76,15 +77,9 @@ pub(super) struct RestoreRecords {
     /// Print the result without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Connect to these ZooKeeper servers and use this chroot. A standalone node and `kv cluster`
-    /// keep their records with their data, and need none.
-    #[arg(long, value_name = "HOST:PORT[,HOST:PORT...][/CHROOT]")]
-    zookeeper: Option<ZooKeeperAddress>,
-    /// Authenticate to ZooKeeper with the nodes' credentials in this file (one line,
-    /// USER:PASSWORD).
-    #[arg(long, value_name = "FILE", requires = "zookeeper")]
-    zookeeper_auth_file: Option<PathBuf>,
-    /// Time out ZooKeeper calls after this long, such as `5s`.
+    #[command(flatten)]
+    service: ServiceFlags,
+    /// Time out calls to the service after this long, such as `5s`.
     #[arg(long, value_name = "TIME", value_parser = arguments::duration, default_value = "5s")]
     timeout: Duration,
     /// Wait this long for the sessions of the stopped nodes to expire.
@@ -131,17 +126,16 @@ impl RestoreRecords {
 
     /// Opens a session with the service that holds the records.
     async fn connect(&self) -> anyhow::Result<Box<dyn Session>> {
-        let Some(address) = &self.zookeeper else {
+        let opened = self.service.open(self.timeout).map_err(usage)?;
+        let Some((service, location)) = opened.zip(self.service.location()) else {
             let service = Service::embedded(&self.embedded_dir()?, &Timing::default())?;
             return Ok(service.coordination().connect().await?);
         };
 
-        let identity = self.zookeeper_auth_file.as_deref().map(Identity::from_file).transpose()?;
-        let service = ZooKeeper::new(address.clone(), identity, self.timeout);
         let session = timeout(self.timeout, service.connect()).await.map_err(|_| {
             anyhow!(
-                "no answer from ZooKeeper at {address}; check the address and that ZooKeeper is \
-                 running"
+                "no answer from {location}; check the address and that {} is running",
+                location.kind.title
             )
         })?;
         Ok(session?)
@@ -158,7 +152,7 @@ impl RestoreRecords {
             [Some(dir)] => Ok(dir.clone()),
             _ => Err(usage(format!(
                 "these are not the directories of a standalone node or of one `kv cluster`, which \
-                 have `{EMBEDDED_DIR}` beside them; pass --zookeeper"
+                 have `{EMBEDDED_DIR}` beside them; pass --coordination"
             ))),
         }
     }

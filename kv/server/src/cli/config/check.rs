@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::zookeeper::ZooKeeperAddress;
 use anyhow::{Context as _, anyhow, bail};
 use kv::config::{ClusterConfig, NodeConfig, REPLICATION_FACTOR, Timing};
 use kv::engine::EngineConfig;
@@ -15,8 +14,9 @@ use kv_core::NodeId;
 use kv_core::placement::{PlacementMode, Setting};
 use tracing_subscriber::filter::Targets;
 
-use super::{ConfigFile, CoordinationKind};
+use super::ConfigFile;
 use crate::cli::arguments;
+use crate::cli::services::Location;
 
 /// Checked values, in the form that the program uses.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(in crate::cli) struct CheckedConfig {
     pub(in crate::cli) data: PathBuf,
     pub(in crate::cli) node: NodeConfig,
     /// `None` for the embedded coordination service.
-    pub(in crate::cli) zookeeper: Option<ZooKeeperAddress>,
+    pub(in crate::cli) service: Option<Location>,
     /// Level of the log.
     pub(in crate::cli) log: Targets,
 }
@@ -64,7 +64,7 @@ impl ConfigFile {
         self.cluster.write_quorum = Some(cluster.write_quorum);
         self.cluster.election_quorum = Some(cluster.election_quorum);
 
-        let zookeeper = self.checked_coordination(cluster.replication_factor)?;
+        let service = self.checked_coordination(cluster.replication_factor)?;
         let advertise = self.checked_addresses()?;
         self.node.advertise = Some(advertise.clone());
 
@@ -112,7 +112,7 @@ impl ConfigFile {
                 "log.level is {level}; allowed: error, warn, info, debug or trace, also by module, such as `info,kv::agent=debug`"
             )
         })?;
-        Ok(CheckedConfig { data, node, zookeeper, log })
+        Ok(CheckedConfig { data, node, service, log })
     }
 
     fn checked_cluster(&self) -> anyhow::Result<ClusterConfig> {
@@ -146,23 +146,25 @@ impl ConfigFile {
         Ok(ClusterConfig { placement, replace_after, stated, ..config })
     }
 
-    fn checked_coordination(&self, members: usize) -> anyhow::Result<Option<ZooKeeperAddress>> {
+    fn checked_coordination(&self, members: usize) -> anyhow::Result<Option<Location>> {
         let written = &self.coordination;
         match (written.kind, &written.servers) {
-            (CoordinationKind::Zookeeper, Some(servers)) => {
-                let servers = servers.parse().context("coordination.servers is invalid")?;
-                Ok(Some(servers))
+            (Some(kind), Some(servers)) => {
+                let address = servers.parse().context("coordination.servers is invalid")?;
+                written.files().check()?;
+                Ok(Some(Location { kind, address }))
             }
-            (CoordinationKind::Zookeeper, None) => bail!(
-                "coordination.servers is not set; set it to ZooKeeper's servers, such as \"zk1:2181,zk2:2181,zk3:2181/splitbrain\""
+            (Some(kind), None) => bail!(
+                "coordination.servers is not set; set it to {}'s servers, as \"HOST:PORT,HOST:PORT,HOST:PORT/splitbrain\"",
+                kind.title
             ),
-            (CoordinationKind::Embedded, Some(servers)) => bail!(
-                "coordination.servers is \"{servers}\", but coordination.kind is \"embedded\"; set it to \"zookeeper\""
+            (None, Some(servers)) => bail!(
+                "coordination.servers is \"{servers}\", but coordination.kind is \"embedded\"; set it to \"zookeeper\" or \"etcd\""
             ),
-            (CoordinationKind::Embedded, None) => {
-                if written.auth_file.is_some() {
+            (None, None) => {
+                if let Some(key) = written.files().first_key() {
                     bail!(
-                        "coordination.auth_file is set, but coordination.kind is \"embedded\"; set it to \"zookeeper\""
+                        "coordination.{key} is set, but coordination.kind is \"embedded\"; set it to \"zookeeper\" or \"etcd\""
                     );
                 }
 
@@ -172,7 +174,7 @@ impl ConfigFile {
                     if count != 1 {
                         bail!(
                             "cluster.{key} is {count}, but a node with coordination.kind \"embedded\" runs alone; \
-                             set it to 1, or the kind to \"zookeeper\""
+                             set it to 1, or the kind to \"zookeeper\" or \"etcd\""
                         );
                     }
                 }

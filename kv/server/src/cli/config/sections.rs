@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use kv::config::{LOG_RETAIN_BYTES, MIGRATION_BYTES_PER_SECOND, REPLACE_AFTER, Timing};
+use kv::coordination::kind::CoordinationKind;
 use kv::engine::{EngineConfig, EngineKind};
 use kv::store::StoreConfig;
 use kv::units::{ByteSize, HumanDuration};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::cli::cluster_flags::Fencing;
 use crate::cli::log::LogFormat;
+use crate::cli::services::{self, ServiceFiles};
 
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
@@ -72,9 +74,14 @@ impl Default for ClusterSection {
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::cli) struct CoordinationSection {
-    pub(in crate::cli) kind: CoordinationKind,
+    #[serde(serialize_with = "service_name", deserialize_with = "service_named")]
+    /// `None` for the service within this process, of a node that runs alone.
+    pub(in crate::cli) kind: Option<CoordinationKind>,
     pub(in crate::cli) servers: Option<String>,
     pub(in crate::cli) auth_file: Option<PathBuf>,
+    pub(in crate::cli) tls_ca: Option<PathBuf>,
+    pub(in crate::cli) tls_cert: Option<PathBuf>,
+    pub(in crate::cli) tls_key: Option<PathBuf>,
     pub(in crate::cli) allow_open: bool,
     pub(in crate::cli) session_timeout: HumanDuration,
 }
@@ -82,21 +89,40 @@ pub(in crate::cli) struct CoordinationSection {
 impl Default for CoordinationSection {
     fn default() -> Self {
         Self {
-            kind: CoordinationKind::Embedded,
+            kind: None,
             servers: None,
             auth_file: None,
+            tls_ca: None,
+            tls_cert: None,
+            tls_key: None,
             allow_open: false,
             session_timeout: HumanDuration(Timing::default().session_timeout),
         }
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(in crate::cli) enum CoordinationKind {
-    /// Within this process, for a node that runs alone.
-    Embedded,
-    Zookeeper,
+impl CoordinationSection {
+    pub(in crate::cli) fn files(&self) -> ServiceFiles {
+        ServiceFiles {
+            auth_file: self.auth_file.clone(),
+            tls_ca: self.tls_ca.clone(),
+            tls_cert: self.tls_cert.clone(),
+            tls_key: self.tls_key.clone(),
+        }
+    }
+}
+
+fn service_name<S: Serializer>(kind: &Option<CoordinationKind>, to: S) -> Result<S::Ok, S::Error> {
+    kind.map_or(services::EMBEDDED, |kind| kind.name).serialize(to)
+}
+
+fn service_named<'de, D: Deserializer<'de>>(from: D) -> Result<Option<CoordinationKind>, D::Error> {
+    match &*String::deserialize(from)? {
+        services::EMBEDDED => Ok(None),
+        name => services::named(name)
+            .map(Some)
+            .map_err(|error| serde::de::Error::custom(format!("{error}, {}", services::EMBEDDED))),
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]

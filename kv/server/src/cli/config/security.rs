@@ -6,8 +6,8 @@ use anyhow::bail;
 use kv::credentials::is_loopback;
 use kv::units::{ByteSize, HumanDuration};
 
+use super::ConfigFile;
 use super::check::check_range;
-use super::{ConfigFile, CoordinationKind};
 
 const HANDSHAKE_MIN: HumanDuration = HumanDuration(Duration::from_millis(100));
 const HANDSHAKE_MAX: HumanDuration = HumanDuration(Duration::from_secs(60));
@@ -21,7 +21,7 @@ const REQUEST_BYTES_MAX: ByteSize = ByteSize(1024 * 1024 * 1024 * 1024);
 impl ConfigFile {
     /// Whether the node runs without other nodes.
     pub(in crate::cli) fn is_alone(&self) -> bool {
-        self.coordination.kind == CoordinationKind::Embedded
+        self.coordination.kind.is_none()
     }
 
     /// Whether clients must authenticate.
@@ -34,7 +34,7 @@ impl ConfigFile {
         self.tls.peer_ca.is_some() || self.auth.peer_token_file.is_some() || self.is_alone()
     }
 
-    /// Whether the node refuses world-writable records in ZooKeeper, which would let anyone bypass
+    /// Whether the node refuses world-writable records, which would let anyone bypass
     /// the operator role.
     pub(in crate::cli) fn needs_private_records(&self) -> bool {
         let authenticates = self.authenticates_clients() || self.authenticates_peers();
@@ -61,10 +61,13 @@ impl ConfigFile {
                  set it, or tls.peer_ca"
             );
         }
-        if self.needs_private_records() && self.coordination.auth_file.is_none() {
+        let service = &self.coordination;
+        let has_identity = service.auth_file.is_some() || service.tls_cert.is_some();
+        if let Some(kind) = service.kind.filter(|_| self.needs_private_records() && !has_identity) {
             bail!(
-                "coordination.auth_file is not set; callers must authenticate, but anyone who reaches ZooKeeper could change the \
-                 cluster's records; set it, or allow this with coordination.allow_open = true (--allow-open-zookeeper)"
+                "coordination.auth_file is not set; callers must authenticate, but anyone who reaches {} could change the \
+                 cluster's records; set it, or allow this with coordination.allow_open = true (--allow-open-coordination)",
+                kind.title
             );
         }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kv::client::Client;
-use kv::credentials::Credentials;
-use kv::status::{ClusterMap, ProblemKind};
+use kv::status::ProblemKind;
 use kv_core::placement::names;
 use kv_core::{NodeId, Offset, ShardId};
 use serde_json::{Value, json};
@@ -32,16 +31,15 @@ pub(super) struct Comparison {
 
 /// Compares the members of each shard, one shard after the other.
 pub(super) async fn all(
-    map: &ClusterMap,
+    client: &Client,
     nodes: &[NodeReport],
-    access: &Credentials,
 ) -> Result<Vec<Comparison>, kv::error::ClientError> {
     let mut comparisons = Vec::new();
-    for (&shard, view) in &map.shards {
+    for (&shard, view) in &client.cluster().shards {
         let is_asked = |node: &&NodeReport| view.voters.contains(&node.id) && node.status.is_some();
         let asked = Vec::from_iter(nodes.iter().filter(is_asked));
 
-        let (offset, digests) = digests_at_one_offset(&asked, access).await?;
+        let (offset, digests) = digests_at_one_offset(client, &asked).await?;
         let missing = view.voters.iter().copied().filter(|voter| !digests.contains_key(voter));
         comparisons.push(Comparison { shard, offset, missing: missing.collect(), digests });
     }
@@ -51,16 +49,13 @@ pub(super) async fn all(
 /// The members of an idle shard are at one offset. Otherwise they are asked for an offset that lies
 /// ahead of them all, further in each round.
 async fn digests_at_one_offset(
+    client: &Client,
     members: &[&NodeReport],
-    access: &Credentials,
 ) -> Result<(Offset, BTreeMap<NodeId, u32>), kv::error::ClientError> {
     let mut best = (Offset::ZERO, BTreeMap::new());
     let mut wanted = None;
     for round in 0..ROUNDS {
-        let ask = |node: &&NodeReport| {
-            let address = node.address.clone();
-            async move { Client::digest(&address, DIGEST_TIMEOUT, wanted, access).await }
-        };
+        let ask = |node: &&NodeReport| client.digest_of(node.id, DIGEST_TIMEOUT, wanted);
 
         let mut by_offset: BTreeMap<Offset, BTreeMap<NodeId, u32>> = BTreeMap::new();
         for answer in join_all(members.iter().map(ask)).await {
@@ -88,10 +83,7 @@ async fn digests_at_one_offset(
         }
 
         // The log has grown while the digests were computed.
-        let ask = |node: &&NodeReport| {
-            let address = node.address.clone();
-            async move { Client::info(&address, Duration::from_secs(2), false, access).await }
-        };
+        let ask = |node: &&NodeReport| client.info_of(node.id, Duration::from_secs(2));
         let answers = join_all(members.iter().map(ask)).await.into_iter().flatten();
         let end = answers.filter_map(|info| info.status).map(|status| status.end.offset).max();
         wanted = end.map(|end| Offset(end.0 + 8_u64.pow(round + 1)));

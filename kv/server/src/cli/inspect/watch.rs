@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 use kv::client::Client;
-use kv::credentials::Credentials;
 
 use super::{describe, fetch_statuses};
 use crate::cli::arguments::{self, Target};
@@ -29,12 +28,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) async fn run(
-        self,
-        mut client: Client,
-        target: &Target,
-        access: &Credentials,
-    ) -> anyhow::Result<Exit> {
+    pub(super) async fn run(self, mut client: Client, target: &Target) -> anyhow::Result<Exit> {
         let clear = if !target.json && std::io::stdout().is_terminal() { CLEAR } else { "" };
         let mut updates = 0;
         let mut shutdown = std::pin::pin!(shutdown_requested());
@@ -42,9 +36,8 @@ impl Watch {
         loop {
             let update = async {
                 let refreshed = client.refresh().await;
-                let map = client.cluster().clone();
                 let timeout = target.timeout.min(self.interval.max(MIN_TIMEOUT));
-                (refreshed, fetch_statuses(&map, timeout, access).await)
+                (refreshed, fetch_statuses(&client, timeout).await)
             };
             let (refreshed, nodes) = tokio::select! {
                 biased;

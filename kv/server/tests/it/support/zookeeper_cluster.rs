@@ -1,8 +1,8 @@
-//! Three `kv serve` processes over a real ZooKeeper, and clients that record their history. The
-//! writer is killed and restarted.
+//! Three `kv serve` processes over a real coordination service, and clients that record their
+//! history. The writer is killed and restarted.
 
-use std::path::Path;
-use std::process::Output;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use checker::{History, Limits};
@@ -25,8 +25,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const IN_FLIGHT: Duration = Duration::from_millis(100);
 
 /// Running cluster and its clients.
-pub(crate) struct Cluster {
-    pub(crate) zookeeper: Server,
+pub(crate) struct Cluster<S = Server> {
+    /// The servers of the coordination service, and the value of `--coordination`.
+    pub(crate) service: S,
+    location: String,
+    /// The program with which nodes are started, and its further flags.
+    pub(crate) program: PathBuf,
+    flags: &'static str,
     nodes: Vec<Option<Served>>,
     addresses: Vec<String>,
     dir: tempfile::TempDir,
@@ -39,44 +44,91 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts a cluster, and waits until it acknowledges writes.
     pub(crate) fn start(zookeeper: Server, session_timeout: &str, seed: u64) -> Self {
-        let addresses: Vec<String> = (0..NODES).map(|_| free_address()).collect();
-        let mut cluster = Self {
-            zookeeper,
-            nodes: (0..NODES).map(|_| None).collect(),
+        let location = format!("zookeeper://{}/test", zookeeper.address());
+        Self::over(zookeeper, location, session_timeout, seed)
+    }
+
+    /// Starts two shards with another program. Their logs are short, so that they take checkpoints.
+    pub(crate) fn of_program(zookeeper: Server, program: PathBuf, seed: u64) -> Self {
+        let location = format!("zookeeper://{}/test", zookeeper.address());
+        let flags = "--shards 2 --checkpoint-mib 1 --wal-segment-mib 1 --log-retain-mib 1";
+        Self { program, flags, ..Self::new(zookeeper, location, 2 * NODES, "2s", seed) }.run()
+    }
+
+    /// Address of ZooKeeper, with the cluster's chroot.
+    pub(crate) fn zookeeper_address(&self) -> String {
+        format!("{}/test", self.service.address())
+    }
+}
+
+impl<S> Cluster<S> {
+    /// Like [`Cluster::start`], with any service.
+    pub(crate) fn over(service: S, location: String, session_timeout: &str, seed: u64) -> Self {
+        Self::new(service, location, NODES, session_timeout, seed).run()
+    }
+
+    fn new(service: S, location: String, nodes: usize, session_timeout: &str, seed: u64) -> Self {
+        let addresses: Vec<String> = (0..nodes).map(|_| free_address()).collect();
+        Self {
+            program: kv().get_program().into(),
+            flags: "",
+            service,
+            location,
+            nodes: (0..nodes).map(|_| None).collect(),
             dir: tempfile::tempdir().unwrap(),
             session_timeout: session_timeout.to_owned(),
             seed,
             clients: Clients::start(&addresses, seed),
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
             addresses,
-        };
-
-        for index in 0..NODES {
-            cluster.revive(index);
         }
-        cluster.wait_for_writes(1);
-        cluster
     }
 
-    /// Address of ZooKeeper, with the cluster's chroot.
-    pub(crate) fn zookeeper_address(&self) -> String {
-        format!("{}/test", self.zookeeper.address())
+    fn run(mut self) -> Self {
+        for index in 0..self.nodes.len() {
+            self.revive(index);
+        }
+        self.wait_for_writes(1);
+        self
     }
 
     /// Starts the process of a node that is down.
     pub(crate) fn revive(&mut self, index: usize) {
-        let data = self.dir.path().join(index.to_string());
-        let (id, zookeeper) = ((index + 1).to_string(), self.zookeeper_address());
-        let flags = [
-            "--node-id",
-            &id,
-            "--zookeeper",
-            &zookeeper,
-            "--session-timeout",
-            &self.session_timeout,
-        ];
-        let node = Served::spawn(&data, &self.addresses[index], &flags);
-        self.nodes[index] = Some(node.wait());
+        // Every release has the flag `--zookeeper`.
+        let service = match self.location.strip_prefix("zookeeper://") {
+            Some(address) => ["--zookeeper", address],
+            None => ["--coordination", &self.location],
+        };
+
+        let mut serve = Command::new(&self.program);
+        serve.args(["serve", "--data"]).arg(self.dir.path().join(index.to_string()));
+        serve.args(["--node-id", &(index + 1).to_string(), "--listen", &self.addresses[index]]);
+        serve.args(service).args(["--session-timeout", &self.session_timeout]);
+        self.nodes[index] = Some(Served::run(serve.args(self.flags.split_whitespace())).wait());
+    }
+
+    /// Stops a node gracefully, starts it again, and waits until it serves.
+    pub(crate) fn restart(&mut self, index: usize) {
+        let node = self.nodes[index].take().unwrap();
+        node.terminate();
+        let (code, stderr) = node.stops();
+        assert_eq!(code, Some(0), "{stderr}");
+
+        self.revive(index);
+        wait("the node serves", || {
+            let info = self.info(index).filter(|info| info.cluster.down.is_empty());
+            info.is_some_and(|info| {
+                info.status.is_some_and(|status| {
+                    status.shard.is_some() && status.problem(&info.cluster).is_none()
+                })
+            })
+        });
+        self.wait_for_writes(20);
+    }
+
+    /// The address of a node.
+    pub(crate) fn address(&self, index: usize) -> &str {
+        &self.addresses[index]
     }
 
     /// Starts another node, which is idle. Returns its index.
@@ -161,6 +213,10 @@ impl Cluster {
     pub(crate) fn wait_for_writes(&self, count: usize) {
         let before = self.clients.acknowledged();
         wait("a write is acknowledged", || self.clients.acknowledged() >= before + count);
+    }
+
+    pub(crate) fn wait_until(&self, what: &str, is_done: impl FnMut() -> bool) {
+        wait(what, is_done);
     }
 
     pub(crate) fn acknowledged(&self) -> usize {

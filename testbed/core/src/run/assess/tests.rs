@@ -13,10 +13,13 @@ use crate::cluster::Endpoint;
 use crate::judge::{Judge, Outcome};
 use crate::name::Name;
 use crate::run::cost::CallCounts;
-use crate::run::result::{Excuse, Span, Symptom};
+use crate::run::result::{Excuse, Failure, Kind, Span, Symptom};
+use crate::run::{elections, majority};
 use crate::seed::stream;
 use crate::spec::scenario::{Change, SystemUnderTest};
 use crate::spec::system::System;
+use crate::workload::Check;
+use crate::workload::limits::ELECTION;
 
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/records");
 const SECOND: u64 = 1_000_000_000;
@@ -195,6 +198,46 @@ fn report_has_the_counts_of_its_record() {
 
     scenario.faults[0].change = Some(Change::Upgrade);
     assert!(row.assess(&scenario).upgrades && !report.upgrades);
+}
+
+#[test]
+fn the_test_bed_decides_its_own_checks_if_they_apply() {
+    let scenario = "workload.max_election = '5s'\nexpect.majority_serves = 'holds'".to_owned();
+    let (scenario, row) = Row { scenario, fault: Some([4, 5]), ..Row::default() }.complete();
+    let (report, events) = (row.assess(&scenario), &row.result.events);
+    let history = checker::History::from_events(&row.result.history).unwrap();
+
+    assert_eq!(report.verdict(ELECTION), Some(&elections::check(&scenario, events)));
+    let serves = majority::check(&scenario, &history, events);
+    assert_eq!(report.verdict(Check::MAJORITY_SERVES), Some(&serves));
+    assert_eq!(report.verdict(Check::ASSERTIONS), None, "nothing was asserted");
+}
+
+#[test]
+fn a_stuck_cluster_shows_the_last_call_that_failed() {
+    let failures = vec![Failure::new(Kind::Unfinished, "stuck")];
+    let result = RunResult { failures, ..RunResult::default() };
+    let (scenario, row) = Row { result, calls: Some("+--+".into()), ..Row::default() }.complete();
+
+    let history = checker::History::from_events(&row.result.history).unwrap();
+    let evidence = history.evidence("stuck".into(), [&history.operations()[2]]);
+    let answers_again = Check::from(checker::maelstrom::Promise::AnswersAgain);
+    let report = row.assess(&scenario);
+    let Some(Verdict::Violated(found)) = report.verdict(answers_again) else {
+        panic!("{report:?}")
+    };
+    assert_eq!(found.events, evidence.events);
+}
+
+#[test]
+fn a_known_failure_is_listed_with_its_evidence() {
+    let failure = Failure::new(Kind::Invariant, "it is the old bug");
+    let result = RunResult { failures: vec![failure.clone()], ..RunResult::default() };
+    let scenario = "known_failures = ['an invariant is broken']".to_owned();
+    let (scenario, row) = Row { scenario, result, ..Row::default() }.complete();
+
+    let excused = row.assess(&scenario).excused;
+    assert_eq!(Vec::from_iter(excused.iter().flat_map(|one| &one.evidence)), [&failure.reason()]);
 }
 
 #[test]

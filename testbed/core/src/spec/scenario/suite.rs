@@ -105,6 +105,8 @@ const KV: &[(&str, &str)] = suite!["kv":
     "lost-records-in-a-move",
     "lost-records-stale-member",
     "lost-records-while-running",
+    "registration-deleted",
+    "records-changed",
     "clock-drift-beyond",
     "clock-drift-beyond-quorum",
     "rollback-succeeds",

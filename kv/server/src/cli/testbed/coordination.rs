@@ -1,17 +1,17 @@
-//! What the test bed needs to know from ZooKeeper: the holders of the election locks, and the end
-//! of a session. While ZooKeeper is down or paused, the last known state counts.
+//! What the test bed needs to know from the coordination service: the holders of the election
+//! locks, and the end of a session. While the service is down or paused, the last known state counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::zookeeper::{ZooKeeper, ZooKeeperAddress};
 use kv::coordination::registry::{NODES, node_of, shard_lock};
-use kv::coordination::{Coordination as _, CoordinationError, Session, SessionEvent, lock};
+use kv::coordination::{CoordinationError, Session, SessionEvent, lock};
 use kv_core::{NodeId, SessionId, ShardId};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::cli::print;
+use crate::cli::services::ServiceFlags;
+use crate::cli::{print, usage};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before another attempt to connect.
@@ -21,15 +21,15 @@ type WatchResult = Result<(), CoordinationError>;
 
 /// Runs a watch until it succeeds, with a new session after each error.
 async fn retry_in_new_sessions(
-    address: ZooKeeperAddress,
+    flags: &ServiceFlags,
     mut watch: impl AsyncFnMut(&dyn Session) -> WatchResult,
-) {
-    let zookeeper = ZooKeeper::new(address, None, SESSION_TIMEOUT);
+) -> anyhow::Result<()> {
+    let service = flags.open(SESSION_TIMEOUT)?.ok_or_else(|| usage("--coordination is missing"))?;
     loop {
-        if let Ok(session) = zookeeper.connect().await
+        if let Ok(session) = service.connect().await
             && watch(&*session).await.is_ok()
         {
-            return;
+            return Ok(());
         }
         sleep(RETRY_AFTER).await;
     }
@@ -58,7 +58,7 @@ async fn nodes(session: &dyn Session) -> Result<BTreeMap<SessionId, NodeId>, Coo
 }
 
 /// Prints the event `elector` whenever the holder of a shard's lock changes. Never returns.
-pub(super) async fn electors(address: ZooKeeperAddress, shards: u64) {
+pub(super) async fn electors(service: &ServiceFlags, shards: u64) -> anyhow::Result<()> {
     let mut electors: BTreeMap<u64, Option<NodeId>> = BTreeMap::new();
     let watch = async |session: &dyn Session| {
         let mut registered = BTreeMap::new();
@@ -88,16 +88,16 @@ pub(super) async fn electors(address: ZooKeeperAddress, shards: u64) {
             changed = Some(next_change(session).await?);
         }
     };
-    retry_in_new_sessions(address, watch).await;
+    retry_in_new_sessions(service, watch).await
 }
 
 /// Waits until a node is not registered.
-pub(super) async fn expiry(address: ZooKeeperAddress, node: NodeId) {
+pub(super) async fn expiry(service: &ServiceFlags, node: NodeId) -> anyhow::Result<()> {
     let watch = async |session: &dyn Session| {
         while nodes(session).await?.values().any(|registered| *registered == node) {
             next_change(session).await?;
         }
         Ok(())
     };
-    retry_in_new_sessions(address, watch).await;
+    retry_in_new_sessions(service, watch).await
 }

@@ -1,11 +1,12 @@
-//! Address of the ensemble, path of the cluster in it, and identity of this node. They are checked
-//! when they are read.
+//! Address of a coordination service, path of the cluster in it, and this node's user there. They
+//! are checked when they are read.
 
 use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context as _, bail};
+use kv::coordination::kind::Login;
 
 use crate::net::is_address;
 use crate::security::read_file;
@@ -15,13 +16,18 @@ const RESERVED: &str = "zookeeper";
 
 /// `HOST:PORT[,HOST:PORT...][/CHROOT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ZooKeeperAddress {
+pub struct ServiceAddress {
     servers: String,
     /// With a leading slash.
     chroot: Option<String>,
 }
 
-impl ZooKeeperAddress {
+impl ServiceAddress {
+    /// `HOST:PORT` of each server.
+    pub fn servers(&self) -> impl Iterator<Item = &str> {
+        self.servers.split(',')
+    }
+
     /// Path of the cluster, if it is not the root.
     #[must_use]
     pub fn chroot(&self) -> Option<&str> {
@@ -29,7 +35,7 @@ impl ZooKeeperAddress {
     }
 }
 
-impl FromStr for ZooKeeperAddress {
+impl FromStr for ServiceAddress {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
@@ -61,49 +67,29 @@ fn is_chroot(path: &str) -> bool {
     names.iter().all(is_name) && names.first() != Some(&RESERVED)
 }
 
-impl fmt::Display for ZooKeeperAddress {
+impl fmt::Display for ServiceAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.servers)?;
         f.write_str(self.chroot.as_deref().unwrap_or_default())
     }
 }
 
-/// Identity of a node in ZooKeeper: a user and a password, from a file. It is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Identity {
-    secret: String,
+/// Reads `USER:PASSWORD` from the only line of a file.
+///
+/// # Errors
+/// If the file cannot be read or has another form. The error never contains what the file holds.
+pub fn read_login(path: &Path) -> anyhow::Result<Login> {
+    parse_login(&read_file(path)?).with_context(|| {
+        let file = path.display();
+        format!("{file} has no user of the coordination service; expected one line, USER:PASSWORD")
+    })
 }
 
-impl Identity {
-    /// Reads `USER:PASSWORD` from the only line of a file.
-    ///
-    /// # Errors
-    /// If the file cannot be read or has another form. The error never contains what the file
-    /// holds.
-    pub fn from_file(path: &Path) -> anyhow::Result<Self> {
-        Self::parse(&read_file(path)?).with_context(|| {
-            let file = path.display();
-            format!("{file} has no ZooKeeper identity; expected one line, USER:PASSWORD")
-        })
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut lines = text.lines();
-        let line = lines.next()?;
-        let (user, password) = line.split_once(':')?;
-        let is_valid = !user.is_empty() && !password.is_empty() && lines.next().is_none();
-        is_valid.then(|| Self { secret: line.to_owned() })
-    }
-
-    pub(super) fn secret(&self) -> &[u8] {
-        self.secret.as_bytes()
-    }
-}
-
-impl fmt::Debug for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Identity(..)")
-    }
+fn parse_login(text: &str) -> Option<Login> {
+    let mut lines = text.lines().filter(|line| !line.is_empty());
+    let (user, password) = lines.next()?.split_once(':')?;
+    let is_valid = !user.is_empty() && !password.is_empty() && lines.next().is_none();
+    is_valid.then(|| Login { user: user.to_owned(), password: password.to_owned() })
 }
 
 #[cfg(test)]
@@ -118,12 +104,12 @@ mod tests {
             ("a:1,b:2/splitbrain", Some("/splitbrain")),
             ("a:1/stores/blue", Some("/stores/blue")),
         ] {
-            let address: ZooKeeperAddress = text.parse().unwrap();
+            let address: ServiceAddress = text.parse().unwrap();
             assert_eq!(address.chroot(), chroot);
             assert_eq!(address.to_string(), text);
         }
 
-        let address = |text: &str| text.parse::<ZooKeeperAddress>().unwrap();
+        let address = |text: &str| text.parse::<ServiceAddress>().unwrap();
         assert_eq!(address("a:1/"), address("a:1"));
     }
 
@@ -141,25 +127,25 @@ mod tests {
             "http://a:1",
             "[]:1",
         ] {
-            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err().to_string();
+            let refused = bad.parse::<ServiceAddress>().unwrap_err().to_string();
             assert!(refused.contains("is not HOST:PORT"), "{bad}: {refused}");
         }
 
         for bad in
             ["a:1//", "a:1/x/", "a:1/x//y", "a:1/..", "a:1/x y", "a:1/zookeeper/x", "a:1/x,b:2"]
         {
-            let refused = bad.parse::<ZooKeeperAddress>().unwrap_err().to_string();
+            let refused = bad.parse::<ServiceAddress>().unwrap_err().to_string();
             assert!(refused.contains("is not a valid chroot"), "{bad}: {refused}");
         }
     }
 
     #[test]
     fn an_identity_is_one_line_and_is_never_printed() {
-        let identity = Identity::parse("kv:se:cret\n").unwrap();
-        assert_eq!(identity.secret(), b"kv:se:cret");
+        let identity = parse_login("kv:se:cret\n").unwrap();
+        assert_eq!((&*identity.user, &*identity.password), ("kv", "se:cret"));
         assert!(!format!("{identity:?}").contains("cret"));
         for bad in ["", "kv", "kv:", ":secret", "kv:a\nkv:b"] {
-            assert!(Identity::parse(bad).is_none(), "{bad}");
+            assert!(parse_login(bad).is_none(), "{bad}");
         }
     }
 }
