@@ -144,7 +144,7 @@ pub struct Client {
     silent: Option<String>,
     /// An address that has answered, although the map does not have it.
     gateway: Option<String>,
-    /// Whether requests go to that address, since one of the map has failed.
+    /// Whether requests go to that address, since none of the map can be reached.
     uses_gateway: bool,
     /// Position of the node that gets the commands of an operator, among all addresses.
     admin_node: usize,
@@ -359,6 +359,18 @@ impl Client {
                 }
                 continue;
             }
+            let is_unreachable = matches!(
+                outcome,
+                Outcome::Fail(ClientError::Unreachable { .. } | ClientError::Unresolved { .. })
+            );
+            if is_unreachable
+                && self.may_forward(&request)
+                && self.needs_gateway(&retry).await
+                && retry.has_time()
+            {
+                self.uses_gateway = true;
+                continue;
+            }
             if !outcome.may_retry() || !self.wait(&outcome, &mut retry).await {
                 return outcome;
             }
@@ -430,8 +442,7 @@ impl Client {
         match error {
             ClientError::Refused(Refusal::NotWriter(writer)) => self.follow(slot, writer, retry),
             ClientError::Unreachable { .. } => {
-                self.uses_gateway =
-                    self.gateway.as_ref().is_some_and(|gateway| *gateway != address);
+                self.uses_gateway = false;
 
                 // Without time for a new map, every later operation would wait there, too.
                 if !retry.has_time() {
@@ -554,6 +565,22 @@ impl Client {
         }
         self.fetch_map(retry).await;
         retry.has_time()
+    }
+
+    /// Whether only the gateway can be reached, and has not failed in this operation.
+    async fn needs_gateway(&self, retry: &RetryState) -> bool {
+        let nodes = &self.cluster().nodes;
+        if nodes.is_empty()
+            || self.gateway.as_ref().is_none_or(|gateway| retry.failed().contains(gateway))
+        {
+            return false;
+        }
+
+        let reach = |address: &'_ String| {
+            let (pool, address, time) = (self.pool.clone(), address.clone(), retry.attempt_time());
+            Box::pin(async move { pool.info(&address, time).await })
+        };
+        futures::future::select_ok(nodes.values().map(reach)).await.is_err()
     }
 
     /// Requests the cluster map from one node after another, starting with a random one, until one

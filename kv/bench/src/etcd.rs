@@ -83,6 +83,24 @@ impl EtcdClient {
     pub(crate) async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), tonic::Status> {
         self.0.put(PutRequest { key, value, ..PutRequest::default() }).await.map(drop)
     }
+
+    pub(crate) async fn delete(&mut self, key: Bytes) -> Result<(), tonic::Status> {
+        self.0.delete_range(proto::DeleteRangeRequest { key }).await.map(drop)
+    }
+
+    /// Reads up to `limit` keys and values under a prefix that ends with a slash. Returns their
+    /// number.
+    pub(crate) async fn count_under(
+        &mut self,
+        prefix: &'static str,
+        limit: usize,
+    ) -> Result<usize, tonic::Status> {
+        let range_end = format!("{}0", prefix.trim_end_matches('/')).into();
+        let range =
+            RangeRequest { key: prefix.into(), range_end, limit: limit as i64, keys_only: false };
+        let mut client = self.0.clone().max_decoding_message_size(usize::MAX);
+        Ok(client.range(range).await?.into_inner().kvs.len())
+    }
 }
 
 impl Store for EtcdClient {

@@ -2,6 +2,7 @@
 //! rounds, so that other load on the machine affects them equally.
 
 mod etcd;
+mod interfaces;
 mod load;
 mod machine;
 mod overload;
@@ -70,6 +71,9 @@ struct Compare {
     /// Compare a cluster of this many shards with one shard, in the end; 1 leaves that out.
     #[arg(long, value_name = "NUMBER", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=32))]
     shards: u64,
+    /// Measure polls, scans, restores and hand-overs with these numbers of keys.
+    #[arg(long, value_name = "NUMBER", value_delimiter = ',', default_values_t = [20_000, 200_000])]
+    keys: Vec<usize>,
 }
 
 #[tokio::main]
@@ -139,6 +143,9 @@ impl Compare {
         }
 
         drop((release, etcd, redis));
+        for &keys in &self.keys {
+            interfaces::compare(&std::path::absolute(&self.kv)?, &self.dir, keys).await?;
+        }
         if self.shards > 1 {
             let sharded = SplitbrainCluster::start(&self.kv, &self.dir, self.shards)?;
             let name = format!("{} shards", self.shards);

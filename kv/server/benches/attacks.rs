@@ -110,7 +110,9 @@ async fn digests(node: String) {
             let Some(mut call) = connection.call("/kv.Kv/Info", Some(TOKEN)).await else {
                 return;
             };
-            call.finish(&proto::InfoRequest { digest: true, digest_at: None }.encode_to_vec());
+            call.finish(
+                &proto::InfoRequest { digest: true, digest_at: None, node: None }.encode_to_vec(),
+            );
             call.reply().await;
         }
     };

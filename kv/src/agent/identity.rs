@@ -30,7 +30,11 @@ pub(super) async fn find(
         (Some(found), Some(joined)) if found == joined.cluster => found,
         (_, Some(joined)) if is_recorded(session, joined).await? => joined.cluster,
         (Some(other), Some(_)) => return Ok(Some(other)),
-        (None, _) if read_records(session).await?.1.shards.is_empty() => fresh,
+        // Without shards, an unreadable id may be the data of another program.
+        (None, _) if read_records(session).await?.1.shards.is_empty() => match version {
+            Some(_) => return Err(CoordinationError::Unreadable),
+            None => fresh,
+        },
         // A server that lags may have returned the shards of a later moment.
         (None, _) => return Ok(registry::cluster(session).await?.value),
     };

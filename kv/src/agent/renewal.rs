@@ -21,10 +21,18 @@ pub(super) struct OwnRecords {
     domain: String,
     /// The term of the lease, fixed for the session.
     pub(super) term: Duration,
-    /// The lease's record and its version. If `None`, it has to be read first.
-    lease: Option<(u64, LeaseRecord)>,
+    /// If `None`, the records have to be read first.
+    written: Option<Written>,
     /// Whether the record of the failure domain is known to be right.
     is_domain_checked: bool,
+}
+
+/// The two records that each renewal writes, with their versions.
+#[derive(Clone, Copy)]
+struct Written {
+    lease: LeaseRecord,
+    lease_version: u64,
+    report_version: u64,
 }
 
 /// Why the lease was not renewed.
@@ -43,13 +51,13 @@ impl From<CoordinationError> for RenewalError {
 
 impl OwnRecords {
     pub(super) fn new(disk: RegisteredDisk, domain: String, term: Duration) -> Self {
-        Self { disk, domain, term, lease: None, is_domain_checked: false }
+        Self { disk, domain, term, written: None, is_domain_checked: false }
     }
 
     /// Forgets the versions after a write that may have happened, or may still happen.
     pub(super) fn forget_versions(&mut self) {
         self.disk.recorded = None;
-        self.lease = None;
+        self.written = None;
     }
 
     /// Makes the next renewal read a record again.
@@ -74,18 +82,20 @@ impl OwnRecords {
         report: Option<&Report>,
     ) -> Result<Duration, RenewalError> {
         let node = self.disk.node;
-        let ((version, record), (), disk) = futures::try_join!(
-            Self::lease_record(session, node, self.lease),
+        let (written, (), disk) = futures::try_join!(
+            Self::written(session, node, self.written),
             Self::check_domain(session, node, (!self.is_domain_checked).then_some(&self.domain)),
             async { Ok(self.disk.change(session).await?) },
         )?;
         self.is_domain_checked = true;
-        if record.term() < self.term {
+        if written.lease.term() < self.term {
             return Err(RenewalError::Lost(lease::path(node)));
         }
 
-        let mut changes =
-            vec![lease::write(node, Some(version), &record), registry::set_report(node, report)];
+        let mut changes = vec![
+            lease::write(node, Some(written.lease_version), &written.lease),
+            registry::set_report(node, Some(written.report_version), report),
+        ];
         changes.extend(disk.change);
 
         // Taken before the write is sent, so every other node sees the write later than this.
@@ -98,32 +108,34 @@ impl OwnRecords {
             return Err(RenewalError::Lost(registry::disk_path(node)));
         }
 
-        self.lease = Some((changed[0].version, record));
+        let [lease_version, report_version] = [0, 1].map(|index| changed[index].version);
+        self.written = Some(Written { lease_version, report_version, ..written });
         if let (Some(changed), Some((version, _))) = (changed.get(2), &mut self.disk.recorded) {
             *version = changed.version;
         }
         Ok(sent_at)
     }
 
-    /// Returns the lease's record. Unless that is known, checks that it and the report still belong
-    /// to the session.
-    async fn lease_record(
+    /// Reads the two records unless they are known, and checks that they belong to the session.
+    async fn written(
         session: &dyn Session,
         node: NodeId,
-        known: Option<(u64, LeaseRecord)>,
-    ) -> Result<(u64, LeaseRecord), RenewalError> {
+        known: Option<Written>,
+    ) -> Result<Written, RenewalError> {
         if let Some(known) = known {
             return Ok(known);
         }
 
         let (found, reporter) =
             futures::try_join!(lease::read(session, node), registry::lease_writes(session, node))?;
-        if reporter.is_none_or(|(owner, _)| owner != session.id()) {
+        let Some((_, report_version)) = reporter.filter(|(owner, _)| *owner == session.id()) else {
             return Err(RenewalError::Lost(registry::lease_path(node)));
-        }
+        };
 
-        let record = found.value.filter(|record| record.is_held_by(session.id()));
-        found.version.zip(record).ok_or_else(|| RenewalError::Lost(lease::path(node)))
+        match found.version.zip(found.value.filter(|record| record.is_held_by(session.id()))) {
+            Some((lease_version, lease)) => Ok(Written { lease, lease_version, report_version }),
+            None => Err(RenewalError::Lost(lease::path(node))),
+        }
     }
 
     async fn check_domain(

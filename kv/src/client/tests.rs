@@ -248,13 +248,17 @@ async fn unreachable_nodes_are_named_in_the_error() {
 /// Regression test: a node in a container answered, and sent the client to a host name that only
 /// the other containers can resolve.
 #[tokio::test]
-async fn unresolvable_writer_differs_from_a_node_that_is_down() {
+async fn a_node_forwards_if_the_addresses_of_the_map_do_not_resolve() {
     let address = free_address();
     let map = one_shard(&["no-such-host.invalid:7001"], Some(1), 1);
-    let _node = MockNode::start(1, &address, map, Box::new(|_, _| None)).await;
-    let mut client = Client::new(vec![address.clone()], config(500));
+    let _node = MockNode::start(1, &address, map, Box::new(|_, _| Some(written(5)))).await;
+    let replica = ReplicaChoice::Node(NodeId(1));
+    let mut client = Client::new(vec![address.clone()], ClientConfig { replica, ..config(2000) });
+    assert_matches!(client.delete(key()).await, Outcome::Ok(_));
 
-    let Outcome::Fail(fail) = client.delete(key()).await else { panic!("nothing was sent") };
+    // A read at a chosen member cannot be forwarded.
+    client.set_timeout(Duration::from_millis(500));
+    let Outcome::Fail(fail) = client.get(key(), Level::Replica).await else { panic!("no answer") };
     let message = fail.to_string();
     for part in [address.as_str(), "no-such-host.invalid:7001", "--advertise"] {
         assert!(message.contains(part), "{message}");

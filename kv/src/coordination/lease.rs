@@ -34,8 +34,8 @@ pub struct LeaseRecord {
 }
 
 impl LeaseRecord {
-    /// The record of a new session. It replaces `before`, whose lease has ended if its session is
-    /// among `ended`.
+    /// The record of a new session, which replaces `before`. `ended` are sessions of the node that
+    /// use no lease any more, the newest last.
     #[must_use]
     pub fn new(
         session: SessionId,
@@ -43,11 +43,11 @@ impl LeaseRecord {
         before: Option<Self>,
         ended: &[SessionId],
     ) -> Self {
-        let ended = before.and_then(|before| {
-            let has_ended =
-                before.session != session.0 && ended.contains(&SessionId(before.session));
-            if has_ended { Some(before.session) } else { before.ended }
-        });
+        let mut ended = ended.iter().map(|ended| ended.0).filter(|ended| *ended != session.0);
+        let ended = match before {
+            Some(before) => ended.find(|ended| *ended == before.session).or(before.ended),
+            None => ended.next_back(),
+        };
         let term_ms = u64::try_from(term.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
         Self { session: session.0, term_ms, ended }
     }

@@ -251,11 +251,11 @@ async fn release_locks(session: &dyn Session, ended: SessionId) -> Result<(), Co
     Ok(())
 }
 
-/// The change that stores a registered node's report.
+/// The change that stores a registered node's report, if its znode still has this version.
 #[must_use]
-pub fn set_report(node: NodeId, report: Option<&Report>) -> Change {
+pub fn set_report(node: NodeId, version: Option<u64>, report: Option<&Report>) -> Change {
     let data = report.map(encode).unwrap_or_default();
-    Change::Set { path: lease_path(node), data, version: None }
+    Change::Set { path: lease_path(node), data, version }
 }
 
 /// The report of a node's last lease write; `None` if there is none that can be read now.

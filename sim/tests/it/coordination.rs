@@ -151,7 +151,7 @@ async fn keep_writing(session: Arc<dyn Session>, kept_from: mpsc::UnboundedSende
     let mut before = None;
     loop {
         let sent_at = Instant::now();
-        if session.multi(vec![registry::set_report(NodeId(1), None)]).await.is_ok() {
+        if session.multi(vec![registry::set_report(NodeId(1), None, None)]).await.is_ok() {
             let proven = before.replace(sent_at);
             if proven.is_some_and(|before| kept_from.send([before, sent_at]).is_err()) {
                 return;

@@ -115,7 +115,7 @@ fn history_is_compacted_and_limits_are_named() {
         let other = service.connect().await.unwrap();
         let at = |revision| etcdctl(&addresses[0], &format!("get /test/a --rev {revision}"));
         eventually(async || at(20).is_err_and(|error| error.contains("compacted"))).await;
-        assert!(at(22).is_ok());
+        assert!(at(30).is_ok());
         other.multi(vec![create("b", CreateMode::Persistent)]).await.unwrap();
         assert_eq!(next(&*session).await, SessionEvent::Changed { path: "b".to_owned() });
 

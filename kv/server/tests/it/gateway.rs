@@ -38,15 +38,15 @@ trap "kill $!" EXIT
 read -r _ < listening
 kv() { "$KV" "$@" --node 127.0.0.1:9000; }
 for key in a b c d e f; do kv set $key $key$key > /dev/null; done
-kv get a
-kv get e --level replica
+kv get a; echo
+kv get e --level replica; echo
 kv set a other --if-absent 2> /dev/null || echo exit $?
 kv scan | sort | tr -d '\n'; echo
 kv info | grep -c ' ok '
 kv info --digest > /dev/null
 kv admin hand-over --to 6
 kv backup create saved > /dev/null
-kv get b"#;
+kv get b; echo"#;
 
 #[test]
 #[ignore = "needs user namespaces"]

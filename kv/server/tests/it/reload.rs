@@ -25,7 +25,7 @@ use crate::support::watched::Watched;
 const OLD_TOKEN: &str = "the-old-token-0123456789";
 const NEW_TOKEN: &str = "the-new-token-0123456789";
 const LONG: (i32, i32) = (2020, 2090);
-const INFO: InfoRequest = InfoRequest { digest: false, digest_at: None };
+const INFO: InfoRequest = InfoRequest { digest: false, digest_at: None, node: None };
 
 fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap()

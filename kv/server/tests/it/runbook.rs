@@ -346,7 +346,7 @@ fn a_node_that_authenticates_callers_needs_private_records() {
 
     assert_has(&site.refusal(1, "--config kv.toml"), "coordination.auth_file is not set");
     site.flags = "--config kv.toml --zookeeper-auth-file secret";
-    assert_has(&site.refusal(1, site.flags), "anyone who reaches ZooKeeper");
+    assert_has(&site.refusal(1, site.flags), "anyone who reaches the coordination service");
 
     site.chroot = "private";
     site.restore("n1 --zookeeper-auth-file secret", 0);

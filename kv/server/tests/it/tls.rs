@@ -157,7 +157,7 @@ async fn foreign_and_expired_certificates_are_refused() {
         let before = nodes[0].count(AdmissionResult::CertificateRefused);
         let channel = channel(&certs, &nodes[0], Some(name)).await.unwrap();
         let info = KvClient::new(channel.clone())
-            .info(proto::InfoRequest { digest: false, digest_at: None })
+            .info(proto::InfoRequest { digest: false, digest_at: None, node: None })
             .await;
         for refused in [info.unwrap_err(), deliver(channel, |_| {}, 2).await] {
             assert_eq!(refused.code(), Code::Unauthenticated, "{name}");

@@ -202,7 +202,7 @@ fn report_has_the_counts_of_its_record() {
 
 #[test]
 fn the_test_bed_decides_its_own_checks_if_they_apply() {
-    let scenario = "workload.max_election = '5s'\nexpect.majority_serves = 'holds'".to_owned();
+    let scenario = "limits.max_election = '5s'\nexpect.majority_serves = 'holds'".to_owned();
     let (scenario, row) = Row { scenario, fault: Some([4, 5]), ..Row::default() }.complete();
     let (report, events) = (row.assess(&scenario), &row.result.events);
     let history = checker::History::from_events(&row.result.history).unwrap();
