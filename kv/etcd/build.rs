@@ -1,5 +1,5 @@
-//! Generates the Rust code for `proto/etcd.proto` from its checked-in descriptors, so that the build
-//! needs no `protoc`. `xtask/tests/it/descriptors.rs` checks that they are up to date.
+//! Generates the Rust code for `proto/etcd.proto` from its checked-in descriptors, so that the
+//! build needs no `protoc`. `xtask/tests/it/descriptors.rs` checks that they are up to date.
 
 fn main() -> std::io::Result<()> {
     const DESCRIPTORS: &str = "proto/etcd.descriptors";

@@ -14,6 +14,7 @@
 //! - `task.rs` is the outer loop: it opens a session, serves it until it expires, and opens the
 //!   next one.
 //! - `session.rs` is the inner loop: commands, calls in progress, watches, timers.
+//!   `session/coordinator.rs` has what one node does for the whole cluster.
 //! - `cache.rs` is a cache of the service's data. It reads again what a watch reports as changed,
 //!   and polls the rest slowly.
 //! - `lock.rs` is the agent's position in the queue of a lock.

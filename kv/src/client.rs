@@ -287,8 +287,8 @@ impl Client {
         }
     }
 
-    /// Like [`Client::scan`], but joins small pages, with one request for each shard. The result may
-    /// have keys of several shards, which were read at different moments of the call.
+    /// Like [`Client::scan`], but joins small pages, with one request for each shard. The result
+    /// may have keys of several shards, which were read at different moments of the call.
     ///
     /// # Errors
     /// Same as [`Client::scan`].

@@ -2,8 +2,8 @@
 //!
 //! There is a link for each peer and [`Lane`], with a bounded queue and a connection of its own,
 //! so that a heartbeat never waits in a socket behind data (R45). Only the control link can tell
-//! a slow peer from a dead one. The data link opens at its first message, and reconnects whenever
-//! the control link does.
+//! a slow peer from a dead one. Links open at their first message, and the data link reconnects
+//! whenever the control link does. Only the control links to a few peers open at once.
 //!
 //! Messages that do not fit into a queue are dropped. So are those in the queue while the peer is
 //! unreachable: they would be stale on arrival, and the protocol repeats the important ones.
@@ -38,6 +38,11 @@ const QUEUE_MESSAGES_MAX: usize = 256;
 
 /// Maximum number of messages that have been passed to the connection but not written yet.
 const STREAM_MESSAGES_MAX: usize = 4;
+
+/// Number of peers, the next ones by id, whose links open without a message. They show a wrong
+/// address or certificate of any node early. Links between all nodes would cost the square of their
+/// number, although most messages stay within a shard.
+const PROBED_PEERS: usize = 5;
 
 /// First wait before reconnecting.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
@@ -150,8 +155,12 @@ impl GrpcTransport {
         Arc::new(Self { node, access, cluster: watch::channel(None).0, peers: Mutex::new(peers) })
     }
 
-    /// Starts a link to a peer.
-    fn open(&self, to: NodeId, lane: Lane, peer: &mut PeerLink, seed: u64) {
+    /// Starts a link to a peer, unless it exists.
+    fn open(&self, to: NodeId, lane: Lane, peer: &mut PeerLink, rng: &mut StdRng) {
+        if peer.queues.contains_key(&lane) {
+            return;
+        }
+
         let (queue, messages) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let (address_sender, address) = watch::channel(peer.address.clone());
         let link = Link {
@@ -164,7 +173,7 @@ impl GrpcTransport {
             cluster: self.cluster.subscribe(),
             last_error: None,
             state: Arc::clone(&peer.state),
-            rng: StdRng::seed_from_u64(seed),
+            rng: StdRng::seed_from_u64(rng.random()),
         };
         tokio::spawn(link.run());
         peer.queues.insert(lane, queue);
@@ -178,16 +187,18 @@ impl Transport for GrpcTransport {
     }
 
     fn set_addresses(&self, addresses: &BTreeMap<NodeId, String>) {
-        let mut peers = self.peers.lock();
-        peers.links.retain(|peer, _| addresses.contains_key(peer));
+        let Peers { links, rng } = &mut *self.peers.lock();
+        links.retain(|peer, _| addresses.contains_key(peer));
+
+        let ring = addresses.range(self.node..).chain(addresses.range(..self.node));
+        let others = ring.map(|(peer, _)| peer).filter(|peer| **peer != self.node);
+        let probed: Vec<&NodeId> = others.take(PROBED_PEERS).collect();
 
         for (peer, address) in addresses.iter().filter(|(peer, _)| **peer != self.node) {
-            if let Some(link) = peers.links.get_mut(peer) {
-                link.move_to(address);
-            } else {
-                let mut link = PeerLink { address: address.clone(), ..PeerLink::default() };
-                self.open(*peer, Lane::Control, &mut link, peers.rng.random());
-                peers.links.insert(*peer, link);
+            let link = links.entry(*peer).or_default();
+            link.move_to(address);
+            if probed.contains(&peer) {
+                self.open(*peer, Lane::Control, link, rng);
             }
         }
     }
@@ -216,9 +227,8 @@ impl Transport for GrpcTransport {
         let Some(link) = links.get_mut(&to) else { return };
 
         let lane = message.lane();
-        if !link.queues.contains_key(&lane) {
-            self.open(to, lane, link, rng.random());
-        }
+        self.open(to, Lane::Control, link, rng);
+        self.open(to, lane, link, rng);
         // If the queue is full, the message is dropped, as the contract allows.
         let _ = link.queues[&lane].try_send(message);
     }
@@ -505,5 +515,18 @@ mod tests {
             () = talking => {}
             heard = timeout(Duration::from_secs(60), heard_twice) => heard.unwrap(),
         }
+    }
+
+    #[tokio::test]
+    async fn links_open_to_the_next_peers_and_at_a_message() {
+        let transport = GrpcTransport::new(NodeId(97), 7);
+        let nowhere = || "127.0.0.1:0".to_owned();
+        transport.set_addresses(&(1..=99).map(|id| (NodeId(id), nowhere())).collect());
+        let message = Message { epoch: Epoch(1), body: Body::Commit { upto: Offset(1) } };
+        transport.send(NodeId(50), message.into());
+
+        let peers = transport.peers.lock();
+        let open = peers.links.iter().filter(|(_, link)| !link.queues.is_empty());
+        assert_eq!(open.map(|(peer, _)| peer.0).collect::<Vec<_>>(), [1, 2, 3, 50, 98, 99]);
     }
 }

@@ -64,8 +64,8 @@ impl Checks {
         self.state.lock().violation.clone()
     }
 
-    /// The first lease that outlived its writer's role (R16). A clock that drifts beyond the configured
-    /// bound may cause this.
+    /// The first lease that outlived its writer's role (R16). A clock that drifts beyond the
+    /// configured bound may cause this.
     #[must_use]
     pub fn long_lease(&self) -> Option<String> {
         self.state.lock().long_lease.clone()

@@ -29,8 +29,8 @@
 //!   ([`CoordinationService::tamper`]).
 //!
 //! Apart from that and [`CoordinationService::lose_data`], the service never loses acknowledged
-//! state, and never shows two sessions different histories. Unless a test requests it, the service never ends
-//! a session that the leader has heard from within the timeout.
+//! state, and never shows two sessions different histories. Unless a test requests it, the service
+//! never ends a session that the leader has heard from within the timeout.
 //!
 //! ```text
 //! client                                   service

@@ -61,7 +61,8 @@ impl Keys {
         TxnRequest { compare: vec![has_version(key, -1)], success: vec![put.into()] }
     }
 
-    /// Translates changes. `counters` has the version of the parent's key for each sequential znode.
+    /// Translates changes. `counters` has the version of the parent's key for each sequential
+    /// znode.
     pub(crate) fn transaction(
         &self,
         lease: i64,

@@ -297,7 +297,8 @@ impl Refresh {
             self.unread.remove(&key);
         }
 
-        // The entries were read at different times, so only a reading of all proves the damage (R34).
+        // The entries were read at different times, so only a reading of all proves the damage
+        // (R34).
         if self.error.is_none() && self.content.records.are_torn() {
             match read_records(session.as_ref()).await {
                 Ok((_, records)) => self.content.went_back |= records.are_torn(),

@@ -57,8 +57,8 @@ impl Client {
         futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Like [`info`](Self::info), for a node of this client's map. Another node forwards the request
-    /// if the client cannot reach that one.
+    /// Like [`info`](Self::info), for a node of this client's map. Another node forwards the
+    /// request if the client cannot reach that one.
     ///
     /// # Errors
     /// Fails if the node rejects the request or does not reply within `timeout`.

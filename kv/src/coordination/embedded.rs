@@ -10,6 +10,7 @@
 //! `kv cluster` is killed. There is no background task: a session that waits for an event also
 //! waits for the next such deadline.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use kv_core::SessionId;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::coordination::tree::Tree;
@@ -44,8 +45,8 @@ struct Shared {
     /// Sessions whose handles were dropped, and their deadlines. They are not in `state`, because
     /// `drop` cannot wait for its lock.
     dropped: Mutex<Vec<(SessionId, Duration)>>,
-    /// Number of changes that may cause an event.
-    changes: watch::Sender<u64>,
+    /// Wakes each session that has a handle, when it may have an event.
+    wakers: Mutex<BTreeMap<SessionId, Arc<Notify>>>,
     /// The error of a failed write. The state of the disk is unknown then, so the service answers
     /// no further calls.
     broken: watch::Sender<Option<String>>,
@@ -108,7 +109,7 @@ impl Embedded {
             state: tokio::sync::Mutex::new(state),
             store,
             dropped: Mutex::new(Vec::new()),
-            changes: watch::Sender::new(0),
+            wakers: Mutex::default(),
             broken: watch::Sender::new(None),
         };
         Self { shared: Arc::new(shared) }
@@ -137,7 +138,9 @@ impl Coordination for Embedded {
         // The handle exists before the save is awaited. So if the caller is cancelled there, the
         // session ends like any other.
         let open = |tree: &mut Tree| {
-            Ok(EmbeddedSession { id: tree.open_session(None), shared: self.shared.clone() })
+            let id = tree.open_session(None);
+            let waker = self.shared.wakers.lock().entry(id).or_default().clone();
+            Ok(EmbeddedSession { id, waker, shared: self.shared.clone() })
         };
         let session = self.shared.perform(open).await.map_err(|error| match error {
             CoordinationError::Unknown => CoordinationError::Unreachable,
@@ -149,6 +152,7 @@ impl Coordination for Embedded {
 
 struct EmbeddedSession {
     id: SessionId,
+    waker: Arc<Notify>,
     shared: Arc<Shared>,
 }
 
@@ -156,6 +160,7 @@ impl Drop for EmbeddedSession {
     fn drop(&mut self) {
         let ends_at = self.shared.started.elapsed() + self.shared.session_timeout;
         self.shared.dropped.lock().push((self.id, ends_at));
+        self.shared.wakers.lock().remove(&self.id);
         self.shared.announce();
     }
 }
@@ -179,21 +184,23 @@ impl Session for EmbeddedSession {
     }
 
     async fn multi(&self, changes: Vec<Change>) -> Result<Vec<Changed>, CoordinationError> {
-        let changed = self.shared.perform(|tree| tree.multi(self.id, changes)).await;
-        self.shared.announce();
-        changed
+        let change = |tree: &mut Tree| {
+            let changed = tree.multi(self.id, changes);
+            self.shared.wake(|session| tree.next_event(session).is_some());
+            changed
+        };
+        self.shared.perform(change).await
     }
 
     async fn event(&self) -> SessionEvent {
-        let mut changes = self.shared.changes.subscribe();
         loop {
-            changes.borrow_and_update();
+            let woken = self.waker.notified();
             let next_deadline = {
                 let mut state = self.shared.lock_up_to_date().await;
                 if !state.tree.is_alive(self.id) {
                     return SessionEvent::Expired;
                 }
-                if let Some((number, path)) = state.tree.events(self.id).into_iter().next() {
+                if let Some((number, path)) = state.tree.next_event(self.id) {
                     state.tree.acknowledge(self.id, number);
                     return SessionEvent::Changed { path };
                 }
@@ -203,8 +210,7 @@ impl Session for EmbeddedSession {
             let ends_at = next_deadline.map(|at| self.shared.started + at);
             tokio::select! {
                 biased;
-                // The sender lives as long as this session.
-                _ = changes.changed() => {}
+                () = woken => {}
                 () = sleep_until_some(ends_at) => {}
             }
         }
@@ -229,7 +235,14 @@ async fn sleep_until_some(at: Option<Instant>) {
 impl Shared {
     /// Wakes the sessions that wait for an event.
     fn announce(&self) {
-        self.changes.send_modify(|count| *count += 1);
+        self.wake(|_| true);
+    }
+
+    /// Wakes some of them. To wake all for each renewal would cost the square of their number.
+    fn wake(&self, is_concerned: impl Fn(SessionId) -> bool) {
+        for (_, waker) in self.wakers.lock().iter().filter(|(session, _)| is_concerned(**session)) {
+            waker.notify_waiters();
+        }
     }
 
     /// Locks the state, ends the expired sessions, and saves the state to the disk if that is

@@ -3,8 +3,7 @@
 //! no files.
 //!
 //! The embedded and the simulated service share it, so that all calls have the same semantics. A
-//! `multi` changes a copy, which replaces the original if all changes succeed. That is cheap: a
-//! cluster has a few dozen small znodes.
+//! `multi` notes each znode before it changes it, and puts them back if a change fails.
 //!
 //! The znodes that no session owns and the counter of session ids are durable.
 
@@ -230,16 +229,21 @@ impl Tree {
     ) -> Result<Vec<Changed>, CoordinationError> {
         self.live_session(session)?;
 
-        let mut draft =
-            Draft { znodes: self.znodes.clone(), triggers: Triggers::default(), is_durable: false };
+        let mut draft = Draft {
+            znodes: &mut self.znodes,
+            before: Vec::new(),
+            triggers: Triggers::default(),
+            is_durable: false,
+        };
         let changed = changes
             .into_iter()
             .map(|change| draft.apply(session, change))
-            .collect::<Result<Vec<Changed>, CoordinationError>>()?;
+            .collect::<Result<Vec<Changed>, CoordinationError>>()
+            .inspect_err(|_| draft.undo())?;
 
-        self.znodes = draft.znodes;
-        self.revision += u64::from(draft.is_durable);
-        self.fire(&draft.triggers);
+        let Draft { triggers, is_durable, .. } = draft;
+        self.revision += u64::from(is_durable);
+        self.fire(&triggers);
         Ok(changed)
     }
 
@@ -263,6 +267,12 @@ impl Tree {
             .get(&session)
             .map(|state| state.events.iter().cloned().collect())
             .unwrap_or_default()
+    }
+
+    /// The oldest of those events.
+    #[must_use]
+    pub fn next_event(&self, session: SessionId) -> Option<(u64, String)> {
+        self.sessions.get(&session)?.events.front().cloned()
     }
 
     /// Removes the events up to this number, which the session has received.
@@ -303,15 +313,30 @@ impl Tree {
     }
 }
 
-/// A copy of the znodes, to which a `multi` applies its changes.
-struct Draft {
-    znodes: BTreeMap<String, StoredZnode>,
+/// The znodes while a `multi` applies its changes.
+struct Draft<'a> {
+    znodes: &'a mut BTreeMap<String, StoredZnode>,
+    /// What was at each path before it was changed, oldest first.
+    before: Vec<(String, Option<StoredZnode>)>,
     triggers: Triggers,
     /// Whether the persistent state has changed.
     is_durable: bool,
 }
 
-impl Draft {
+impl Draft<'_> {
+    fn note(&mut self, path: &str) {
+        self.before.push((path.to_owned(), self.znodes.get(path).cloned()));
+    }
+
+    fn undo(&mut self) {
+        for (path, stored) in self.before.drain(..).rev() {
+            match stored {
+                Some(stored) => self.znodes.insert(path, stored),
+                None => self.znodes.remove(&path),
+            };
+        }
+    }
+
     fn apply(&mut self, session: SessionId, change: Change) -> Result<Changed, CoordinationError> {
         match change {
             Change::Create { path, data, mode } => self.create(session, path, data, mode),
@@ -328,7 +353,7 @@ impl Draft {
             }
             Change::Delete { path, version } => {
                 let owner = self.existing(&path, version)?.owner;
-                if children_of(&self.znodes, &path).next().is_some() {
+                if children_of(self.znodes, &path).next().is_some() {
                     return Err(CoordinationError::Conflict);
                 }
 
@@ -351,9 +376,8 @@ impl Draft {
         self.create_parents(&path)?;
 
         if mode == CreateMode::EphemeralSequential {
-            let parent = parent_of(&path)
-                .and_then(|parent| self.znodes.get_mut(parent))
-                .expect("a sequential znode has a parent");
+            let parent = parent_of(&path).expect("a sequential znode has a parent");
+            let parent = self.existing(parent, None)?;
             path = format!("{path}{:010}", parent.sequence);
             parent.sequence += 1;
             self.is_durable = true;
@@ -385,6 +409,7 @@ impl Draft {
     }
 
     fn insert(&mut self, path: String, data: Vec<u8>, owner: Option<SessionId>) {
+        self.note(&path);
         self.triggers.created_or_deleted(&path);
         let stored = StoredZnode { data, version: 0, owner, sequence: 0 };
         self.znodes.insert(path, stored);
@@ -396,6 +421,7 @@ impl Draft {
         version: Option<u64>,
     ) -> Result<&mut StoredZnode, CoordinationError> {
         assert_valid(path);
+        self.note(path);
         self.znodes
             .get_mut(path)
             .filter(|stored| version.is_none_or(|version| version == stored.version))

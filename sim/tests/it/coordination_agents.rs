@@ -271,8 +271,8 @@ fn a_lease_ends_before_anyone_sees_its_session_gone() {
     });
 }
 
-/// The writer is cut off as soon as its lease is renewed, and an operator deletes its records or ends
-/// its session.
+/// The writer is cut off as soon as its lease is renewed, and an operator deletes its records or
+/// ends its session.
 #[test]
 fn no_member_sees_the_writer_gone_before_its_lease_has_ended() {
     const RECORDS: [&str; 3] = ["nodes/1", "leases/1", "renewals/1"];

@@ -1,4 +1,5 @@
-//! `kv serve`: one node, either standalone or, with a coordination service, as a member of a cluster.
+//! `kv serve`: one node, either standalone or, with a coordination service, as a member of a
+//! cluster.
 
 use std::net::IpAddr;
 use std::num::ParseIntError;

@@ -1,6 +1,7 @@
 //! Goal: a real etcd keeps the contract of `Coordination`, with TLS and users, whatever fails
 //! between it and its clients.
-//! Method: the conformance suite, then one fault or limit in each test. Each starts its own servers.
+//! Method: the conformance suite, then one fault or limit in each test. Each starts its own
+//! servers.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,8 +23,8 @@ use crate::support::served::{Served, kv, refusal};
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts members, and returns their addresses, too. They keep their data in memory: on a busy disk,
-/// one sync can take longer than a session.
+/// Starts members, and returns their addresses, too. They keep their data in memory: on a busy
+/// disk, one sync can take longer than a session.
 pub(crate) fn start(members: u64) -> (Servers, Vec<String>) {
     let memory = Some(Path::new("/dev/shm")).filter(|dir| dir.is_dir());
     let settings = [("nodes", &*members.to_string())];

@@ -1,5 +1,6 @@
 //! What the test bed needs to know from the coordination service: the holders of the election
-//! locks, and the end of a session. While the service is down or paused, the last known state counts.
+//! locks, and the end of a session. While the service is down or paused, the last known state
+//! counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

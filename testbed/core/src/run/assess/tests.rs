@@ -202,8 +202,10 @@ fn report_has_the_counts_of_its_record() {
 
 #[test]
 fn the_test_bed_decides_its_own_checks_if_they_apply() {
-    let scenario = "limits.max_election = '5s'\nexpect.majority_serves = 'holds'".to_owned();
-    let (scenario, row) = Row { scenario, fault: Some([4, 5]), ..Row::default() }.complete();
+    let scenario = "limits.max_election = '5s'".to_owned();
+    let system = Some(format!("{DIR}/serving.toml"));
+    let row = Row { scenario, system, fault: Some([4, 5]), ..Row::default() };
+    let (scenario, row) = row.complete();
     let (report, events) = (row.assess(&scenario), &row.result.events);
     let history = checker::History::from_events(&row.result.history).unwrap();
 
