@@ -84,13 +84,15 @@ pub(crate) async fn compare(program: &Path, dir: &Path, keys: usize) -> anyhow::
         row(name, ours, theirs);
     }
 
+    // The files of the restores keep the disk busy for a while, so this comes first.
+    let mut pauses = hand_overs(&kv).await?;
+
     let files = tempfile::tempdir_in(dir)?;
     let per_key = |time: Duration| micros(time) / keys as f64;
     let ours = restore(program, &kv, files.path())?;
     let theirs = restore_etcd(&etcd, files.path())?;
     row("restore of three members, for a key", per_key(ours), per_key(theirs));
 
-    let mut pauses = hand_overs(&kv).await?;
     pauses.sort_by(f64::total_cmp);
     let longest = pauses.last().copied().unwrap_or_default();
     println!("pause of a hand-over: median {:.1} ms, longest {longest:.1} ms\n", median(&pauses));

@@ -28,7 +28,7 @@ pub use files::Manifest;
 use files::{Reader, Writer};
 
 /// Maximum number of writes of a restore in flight, and their size in bytes.
-const WRITES_MAX: u64 = 256;
+const WRITES_MAX: u64 = 1024;
 const WRITE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Wait before a request is repeated that has failed at once.
