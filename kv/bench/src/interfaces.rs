@@ -189,7 +189,8 @@ fn restore_etcd(etcd: &Etcd, dir: &Path) -> anyhow::Result<Duration> {
     let etcdctl = |line: &str| {
         let mut command = Command::new("sh");
         let endpoint = format!("{}:2379", etcd.members.ip(etcd.leader_node));
-        run(command.args(["-c", line]).env("ETCDCTL_ENDPOINTS", endpoint).current_dir(dir))
+        command.env("ETCDCTL_ENDPOINTS", endpoint).env("ETCDCTL_COMMAND_TIMEOUT", "10m");
+        run(command.args(["-c", line]).current_dir(dir))
     };
     etcdctl(
         "etcdctl compact --physical $(etcdctl get x -w fields | sed -n 's/\"Revision\" : //p') && \
