@@ -129,6 +129,7 @@ pub(super) fn draw(mut drawn: Scenario, random: &Random, seed: u64) -> Scenario 
 
     let draw = FaultDraw {
         common,
+        scenario: &drawn,
         timing,
         latest_ms,
         shards: drawn.topology().shards(),
@@ -250,6 +251,7 @@ fn millis(time: Duration) -> u64 {
 /// The generator, and what the store's own faults depend on.
 struct FaultDraw<'a> {
     common: Generator<'a>,
+    scenario: &'a Scenario,
     timing: Timing,
     /// Time by which all faults have ended.
     latest_ms: u64,
@@ -293,9 +295,19 @@ impl FaultDraw<'_> {
     fn scheduled(&mut self, kinds: &[FaultKind], earlier: &[ScheduledFault]) -> ScheduledFault {
         let kind = self.common.one_of(kinds);
         let fault = self.fault(kind);
-        self.common.schedule(fault, |common| {
-            if self.has_triggers { trigger(common, self.shard_size, earlier) } else { None }
-        })
+        loop {
+            let scheduled = self.common.schedule(fault.clone(), |common| {
+                if self.has_triggers { trigger(common, self.shard_size, earlier) } else { None }
+            });
+
+            // A fault that sets a record back has to outlast the age of its copy.
+            let Fault::Action(drawn) = &fault else { return scheduled };
+            if drawn.name != CHANGED_RECORD
+                || action::check(self.scenario, &scheduled, drawn).is_ok()
+            {
+                return scheduled;
+            }
+        }
     }
 
     fn fault(&mut self, kind: FaultKind) -> Fault {
