@@ -1,8 +1,9 @@
 //! The interfaces beside reads and writes, with etcd's counterparts: polls and scans of a prefix,
 //! restores, and the hand-over of the writer's role. Each starts servers of its own.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -12,7 +13,7 @@ use hosts::servers::Servers;
 use kv::client::Client;
 use kv::scan::Scan;
 use procfs_core::FromRead as _;
-use procfs_core::process::Stat;
+use procfs_core::process::{Stat, Status};
 
 use crate::etcd::{Etcd, EtcdClient};
 use crate::store::SplitbrainCluster;
@@ -20,6 +21,8 @@ use crate::{CLIENTS, NODES, cpu_time, median};
 
 /// Time for which a read is repeated.
 const READING: Duration = Duration::from_secs(1);
+/// Time for which the memory of a local cluster is watched after its start.
+const SETTLING: Duration = Duration::from_secs(10);
 /// Number of hand-overs.
 const HAND_OVERS: usize = 11;
 const VALUE: Bytes = Bytes::from_static(&[b'v'; 100]);
@@ -96,6 +99,33 @@ pub(crate) async fn compare(program: &Path, dir: &Path, keys: usize) -> anyhow::
     pauses.sort_by(f64::total_cmp);
     let longest = pauses.last().copied().unwrap_or_default();
     println!("pause of a hand-over: median {:.1} ms, longest {longest:.1} ms\n", median(&pauses));
+    Ok(())
+}
+
+/// Starts `kv cluster` with this many shards, and prints its time until it is up, and its memory.
+pub(crate) async fn start_local_cluster(
+    program: &Path,
+    dir: &Path,
+    shards: u16,
+) -> anyhow::Result<()> {
+    let data = tempfile::tempdir_in(dir)?;
+    let mut command = Command::new(program);
+    command.args(["cluster", "--base-port", "21001", "--shards", &shards.to_string(), "--data"]);
+
+    let began = Instant::now();
+    let mut cluster = command.arg(data.path()).stdout(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(cluster.stdout.take().context("it is piped")?).lines();
+    let is_up = lines.any(|line| line.is_ok_and(|line| line.starts_with("the cluster is up")));
+    let seconds = began.elapsed().as_secs_f64();
+
+    tokio::time::sleep(SETTLING).await;
+    let status = Status::from_file(format!("/proc/{}/status", cluster.id()));
+    cluster.kill()?;
+    cluster.wait()?;
+    ensure!(is_up, "`kv cluster` has ended");
+
+    let megabytes = status?.vmhwm.context("it has ended")? * 1024 / 1_000_000;
+    println!("kv cluster --shards {shards}: up after {seconds:.1} s, at most {megabytes} MB");
     Ok(())
 }
 

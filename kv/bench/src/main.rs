@@ -146,6 +146,9 @@ impl Compare {
         for &keys in &self.keys {
             interfaces::compare(&std::path::absolute(&self.kv)?, &self.dir, keys).await?;
         }
+        for shards in [2, 32] {
+            interfaces::start_local_cluster(&self.kv_release, &self.dir, shards).await?;
+        }
         if self.shards > 1 {
             let sharded = SplitbrainCluster::start(&self.kv, &self.dir, self.shards)?;
             let name = format!("{} shards", self.shards);
