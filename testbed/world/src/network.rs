@@ -94,6 +94,8 @@ pub struct Network {
     holds: Vec<Hold>,
     journal: Journal,
     replies: BTreeMap<Upstream, u64>,
+    /// Each host that has sent a datagram to another one, and that host.
+    datagram_paths: BTreeSet<(Ipv4Addr, Ipv4Addr)>,
     captured: Option<Vec<(Duration, Packet)>>,
 }
 
@@ -307,6 +309,9 @@ impl Network {
         }
         if !self.hosts.contains_key(&packet.to) {
             return self.record(&packet);
+        }
+        if let Body::Udp(..) = packet.body {
+            self.datagram_paths.insert((packet.from, packet.to));
         }
 
         for part in self.route(packet.from, packet.to).split(packet, now) {

@@ -24,7 +24,7 @@ pub use self::symptom::Symptom;
 use crate::cluster::calls::Calls;
 use crate::cluster::messages::{LogLine, Message};
 use crate::cluster::wire::Wire;
-use crate::cluster::{TestCase, Upstream};
+use crate::cluster::{Endpoint, TestCase, Upstream};
 use crate::name::Name;
 use crate::problem::listed;
 use crate::run::assertions::Assertions;
@@ -99,6 +99,9 @@ pub struct RunResult {
     pub failures: Vec<Failure>,
     /// The processes that have ended by themselves without ending the run, in the order of time.
     pub exits: Vec<Exit>,
+    /// If there are such exits: each host that has used another one, and that host. `None` if the
+    /// backend cannot tell.
+    pub uses: Option<BTreeSet<(Endpoint, Endpoint)>>,
     /// The excuses that follow from what only the run knows, such as the errors of a disk.
     pub excuses: Vec<Excuse>,
     /// The time at which the slowest host had started, in nanoseconds since the workload began.

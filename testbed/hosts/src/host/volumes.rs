@@ -153,6 +153,18 @@ impl Volumes {
         self.mounts.get(&host).map_or(&[], Vec::as_slice)
     }
 
+    /// The pairs of hosts that mount the same volume, in both orders.
+    pub(crate) fn sharers(&self) -> Vec<(Endpoint, Endpoint)> {
+        let mut pairs = Vec::new();
+        for Volume { dir, .. } in &self.volumes {
+            let is_in = |mount: &Attachment| matches!(&mount.place, Place::Sandbox(path) if path.starts_with(dir));
+            let users = self.mounts.iter().filter(|(_, mounts)| mounts.iter().any(is_in));
+            let hosts = Vec::from_iter(users.map(|(host, _)| *host));
+            pairs.extend(hosts.iter().flat_map(|one| hosts.iter().map(|other| (*one, *other))));
+        }
+        pairs
+    }
+
     /// The user's files that the volumes begin with.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = PathBuf> {
         let binds = self.volumes.iter().filter(|volume| volume.is_bind);

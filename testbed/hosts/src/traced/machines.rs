@@ -507,6 +507,19 @@ impl Hardware for Machines {
     }
 }
 
+impl Machines {
+    /// Each host that has used another one, and that host. `None` if the network cannot tell.
+    pub(super) fn uses(&self) -> Option<BTreeSet<(Endpoint, Endpoint)>> {
+        let local = self.layout.local_uses().filter(|_| self.view.is_connected)?;
+        let hosts =
+            BTreeMap::from_iter(self.layout.hosts().map(|host| (self.layout.ip(host), host)));
+        let named = |(from, to)| Some((*hosts.get(&from)?, *hosts.get(&to)?));
+
+        let mut driver = self.driver.get();
+        Some(driver.tracer.network().uses().filter_map(named).chain(local).collect())
+    }
+}
+
 impl RunClock for Machines {
     fn origin(&self) -> u64 {
         0

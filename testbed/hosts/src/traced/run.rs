@@ -177,6 +177,9 @@ async fn run_cluster<C: Phases>(
     cluster.complete(&mut result);
     machines.disks.complete(&mut result);
     add_crash_places(&machines, &mut result);
+    if !result.exits.is_empty() {
+        result.uses = machines.uses();
+    }
     Ok((result, dumps))
 }
 

@@ -335,6 +335,7 @@ fn only_a_server_replies_and_a_broken_connection_is_held_until_it_is_closed() {
     assert_eq!(Vec::from_iter(network.replies()), [(upstream, 0)]);
     network.send(server, b"reply", None).unwrap();
     assert_eq!(Vec::from_iter(network.replies()), [(upstream, 1)]);
+    assert_eq!(Vec::from_iter(network.uses()), [(CLIENT, SERVER)]);
 
     network.reset(network.exchange(client).unwrap().path);
     network.wait(SECOND);

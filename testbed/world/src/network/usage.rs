@@ -25,6 +25,12 @@ impl Network {
         self.replies.iter().map(|(upstream, count)| (*upstream, *count))
     }
 
+    /// Each host that has tried to connect to another one or has sent it a datagram, and that host.
+    pub fn uses(&self) -> impl Iterator<Item = (Ipv4Addr, Ipv4Addr)> {
+        let streams = self.replies.keys().map(|upstream| (upstream.client, upstream.server));
+        streams.chain(self.datagram_paths.iter().copied())
+    }
+
     /// The sockets that programs have connected to other hosts and not closed, also those whose
     /// connection is broken.
     pub fn held_connections(&self) -> impl Iterator<Item = SocketId> {

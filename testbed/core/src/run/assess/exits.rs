@@ -160,15 +160,34 @@ fn excuse(
 
     // Replicas with the same bug must not excuse each other for ever.
     let part = |host| scenario.topology().part_of(host).map(|part| part.name);
+    let needed = result.uses.as_ref().map(|uses| needed_by(exit.host, uses));
+    let is_missed = |absent| {
+        part(absent) != part(exit.host)
+            && needed.as_ref().is_none_or(|needed| needed.contains(&absent))
+    };
     let has_met = |disturbance: &&Disturbance| {
         disturbance.span.from <= exit.time
             && disturbance.span.to.is_none_or(|to| exit.started <= to)
-            && disturbance.absent.is_none_or(|host| part(host) != part(exit.host))
+            && disturbance.absent.is_none_or(is_missed)
     };
     let Disturbance { span, what, .. } = disturbances.iter().find(has_met)?;
 
     let span = Span { to: span.to.map(|to| to.max(exit.time)), ..*span };
     excuse(span, format!("{what} explains it, and {supervisor}"))
+}
+
+/// The hosts whose absence a host can notice: those that it uses, also through others, and those
+/// that use it.
+fn needed_by(host: Endpoint, uses: &BTreeSet<(Endpoint, Endpoint)>) -> BTreeSet<Endpoint> {
+    let mut needed = BTreeSet::new();
+    let mut users = vec![host];
+    while let Some(user) = users.pop() {
+        let used = uses.iter().filter(|(from, _)| *from == user).map(|(_, to)| *to);
+        users.extend(used.filter(|to| needed.insert(*to)));
+    }
+
+    needed.extend(uses.iter().filter(|(_, to)| *to == host).map(|(from, _)| *from));
+    needed
 }
 
 /// The failure of an exit that has no excuse. It says why a supervisor does not help.

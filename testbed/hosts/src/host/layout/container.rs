@@ -13,6 +13,7 @@ use testbed::spec::system::{ContainerSection, Template};
 
 use super::{DATA, Layout, shared_dir};
 use crate::error::{Error, ImageError};
+use crate::host::data;
 use crate::host::files;
 use crate::host::volumes::{Candidate, Place, Volumes};
 use crate::image::{Account, Image, health_check};
@@ -124,6 +125,13 @@ impl Layout {
             shared: shared_dir(self.scope(host)),
         }));
         Volumes::place(self.scenario(), &candidates, &self.hidden())
+    }
+
+    /// The pairs of hosts that may use each other without the network. `None` if any two may, since
+    /// `{shared}` has a Unix socket.
+    pub(crate) fn local_uses(&self) -> Option<Vec<(Endpoint, Endpoint)>> {
+        let shared = self.sandbox.dir().join(Endpoint::Clients.to_string());
+        (!data::has_socket(&shared)).then(|| self.volumes.sharers())
     }
 
     /// The user's files that the volumes begin with.
