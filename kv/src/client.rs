@@ -34,6 +34,7 @@ use crate::wire::check_request;
 mod admin;
 mod identity;
 mod info;
+mod many;
 mod pool;
 mod retry;
 mod routes;

@@ -5,6 +5,9 @@ use kv_core::{Condition, Epoch, Etag, Level, NodeId, ShardId, Slot, Version, slo
 
 use crate::scan::{Page, Scan};
 
+/// Maximum number of writes in one call.
+pub const MANY_MAX: usize = 256;
+
 /// A client's request, checked against the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {

@@ -19,17 +19,17 @@ use futures::future::try_join_all;
 use kv::client::Client;
 use kv::credentials::cluster_name;
 use kv::error::{ClientError, Outcome};
+use kv::request::MANY_MAX;
 use kv::scan::{LIMIT_MAX, Page, Scan};
 use kv_core::{Condition, Level, SLOT_COUNT, Slot, SlotRange, slot_of};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 pub use files::Manifest;
 use files::{Reader, Writer};
 
-/// Maximum number of writes of a restore in flight, and their size in bytes.
-const WRITES_MAX: u64 = 1024;
-const WRITE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Number of batches of a restore in flight, and the size in bytes at which a batch ends.
+const BATCHES_MAX: u64 = 4;
+const BATCH_BYTES: usize = 512 * 1024;
 
 /// Wait before a request is repeated that has failed at once.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -263,30 +263,64 @@ async fn write_all(
     progress: Progress<'_>,
 ) -> Result<FillCounts, BackupError> {
     let rows = Mutex::new(rows);
-    let next = || rows.lock().next().transpose();
-    let byte_budget = Semaphore::new(WRITE_BYTES_MAX);
+    let next = || next_batch(&mut *rows.lock());
 
     let write = async |mut session: Client| {
         let mut counts = FillCounts::default();
-        while let Some((key, value)) = next()? {
-            let _in_flight = byte_budget.acquire_many(value.len() as u32).await;
-            progress("writing", fraction_before(slot_of(&key)));
-            if put(&mut session, key, value, condition.clone(), retry_for).await? {
-                counts.written += 1;
-            } else {
-                counts.kept += 1;
-            }
+        while let batch = next()?
+            && let Some((first, _)) = batch.first()
+        {
+            progress("writing", fraction_before(slot_of(first)));
+            let all = batch.len() as u64;
+            let rest = session.try_set_many(batch, condition).await;
+
+            let kept = put_each(&mut session, rest, condition, retry_for).await?;
+            counts.written += all - kept;
+            counts.kept += kept;
         }
         Ok::<_, BackupError>(counts)
     };
 
     let sessions =
-        try_join_all((0..WRITES_MAX).map(|seed| write(client.new_session(seed)))).await?;
+        try_join_all((0..BATCHES_MAX).map(|seed| write(client.new_session(seed)))).await?;
 
     Ok(FillCounts {
         written: sessions.iter().map(|session| session.written).sum(),
         kept: sessions.iter().map(|session| session.kept).sum(),
     })
+}
+
+/// Takes the rows for one call. It is empty after the last row.
+fn next_batch(
+    rows: &mut impl Iterator<Item = Result<(Bytes, Bytes), BackupError>>,
+) -> Result<Vec<(Bytes, Bytes)>, BackupError> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while batch.len() < MANY_MAX
+        && bytes < BATCH_BYTES
+        && let Some((key, value)) = rows.next().transpose()?
+    {
+        bytes += key.len() + value.len();
+        batch.push((key, value));
+    }
+    Ok(batch)
+}
+
+/// Writes rows with a request for each. Returns the number of those whose condition did not hold.
+async fn put_each(
+    client: &mut Client,
+    mut rows: Vec<(Bytes, Bytes)>,
+    condition: &Condition,
+    retry_for: Duration,
+) -> Result<u64, BackupError> {
+    // One write goes ahead, so that the client learns of a new writer.
+    let Some((key, value)) = rows.pop() else { return Ok(0) };
+    let is_written = put(client, key, value, condition.clone(), retry_for).await?;
+
+    let write = async |(seed, (key, value))| {
+        put(&mut client.new_session(seed), key, value, condition.clone(), retry_for).await
+    };
+    let others = try_join_all((0..).zip(rows).map(write)).await?;
+    Ok(others.into_iter().chain([is_written]).map(|is_written| u64::from(!is_written)).sum())
 }
 
 /// Writes a key on a condition. Returns whether the condition held at the last attempt.

@@ -158,7 +158,7 @@ impl ConnectionPool {
         info
     }
 
-    /// Makes a call of an operator at an address. The outer error means that it had no effect.
+    /// Makes a call at an address, once. The outer error means that it had no effect.
     pub(super) async fn operate<M, R, F>(
         &self,
         address: &str,

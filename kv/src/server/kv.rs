@@ -20,7 +20,7 @@ use crate::forward::Forwarder;
 use crate::hand_over;
 use crate::handle::NodeHandle;
 use crate::operator::CommandError;
-use crate::request::{self, Reply};
+use crate::request::{self, MANY_MAX, Reply, ReplyKind};
 use crate::wire::proto::kv_server::Kv;
 use crate::wire::{self, Info, WireError, proto};
 
@@ -161,6 +161,33 @@ impl Kv for KvService {
         request: Request<proto::WriteIfRequest>,
     ) -> Result<Response<proto::WriteReply>, Status> {
         self.answer(request, wire::write_if_from_proto, wire::write_reply_to_proto).await
+    }
+
+    async fn write_many(
+        &self,
+        request: Request<proto::WriteManyRequest>,
+    ) -> Result<Response<proto::WriteManyReply>, Status> {
+        check_cluster(&self.handle, &request)?;
+        let client = client_of(&request);
+        let writes = request.into_inner().writes;
+        if writes.len() > MANY_MAX {
+            return Err(Status::invalid_argument(format!("a call has at most {MANY_MAX} writes")));
+        }
+        let writes: Result<Vec<_>, _> = writes.into_iter().map(wire::write_if_from_proto).collect();
+        let writes = writes.map_err(|error| Status::invalid_argument(error.to_string()))?;
+
+        let write = async |(request, deadline)| {
+            let (outcome, _) =
+                self.handle.request_of(client, request, bounded_timeout(deadline)).await;
+            matches!(outcome, Outcome::Ok(Reply { kind: ReplyKind::Key, .. }))
+        };
+        tokio::select! {
+            biased;
+            is_done = futures::future::join_all(writes.into_iter().map(write)) => {
+                Ok(Response::new(proto::WriteManyReply { is_done }))
+            }
+            () = self.stopped() => Err(stopping()),
+        }
     }
 
     async fn set(

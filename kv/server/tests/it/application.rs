@@ -346,3 +346,25 @@ fn a_backup_that_finds_no_space_leaves_nothing() {
     assert!(error(&limited.output().unwrap()).contains("no backup was made"));
     assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0);
 }
+
+#[tokio::test]
+async fn many_writes_in_one_call_have_a_condition_each() {
+    let cluster = Cluster::start(2);
+    let mut client = client(cluster.nodes()).await;
+    cluster.ok("set k7 old");
+    assert_eq!(cluster.contents().len(), 1, "both shards serve");
+    client.refresh().await.unwrap();
+
+    let row = |number: usize| (Bytes::from(format!("k{number}")), Bytes::from("new"));
+    let rows = (0..20).chain([3]).map(row).collect();
+    let mut rest = client.try_set_many(rows, &Condition::Absent).await;
+    rest.sort();
+    assert_eq!(rest, [row(3), row(7)]);
+
+    let value = |number| if number == 7 { "old" } else { "new" }.to_owned();
+    let expected = BTreeMap::from_iter((0..20).map(|number| (format!("k{number}"), value(number))));
+    assert_eq!(cluster.contents(), expected);
+
+    let too_many = vec![row(20); kv::request::MANY_MAX + 1];
+    assert_eq!(client.try_set_many(too_many.clone(), &Condition::Absent).await, too_many);
+}
