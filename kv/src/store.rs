@@ -468,6 +468,7 @@ impl Store {
             frozen: self.frozen.clone(),
             active: Arc::clone(&self.active),
             stale: self.durable.stale.clone(),
+            applied: self.applied.version.offset,
             barren: Arc::clone(&self.barren),
             changes: Arc::clone(&self.changes),
             at_change: self.changes.load(Ordering::Acquire),

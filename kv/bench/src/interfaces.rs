@@ -23,8 +23,8 @@ use crate::{CLIENTS, NODES, cpu_time, median};
 const READING: Duration = Duration::from_secs(1);
 /// Time for which the memory of a local cluster is watched after its start.
 const SETTLING: Duration = Duration::from_secs(10);
-/// Number of hand-overs.
-const HAND_OVERS: usize = 11;
+/// Number of hand-overs. After ten elections in quick succession, the nodes delay the next one.
+const HAND_OVERS: usize = 9;
 const VALUE: Bytes = Bytes::from_static(&[b'v'; 100]);
 
 /// A store with keys under prefixes.

@@ -42,7 +42,7 @@ impl View {
             let end = rows::first_row(range.end());
             let mut from = rows::first_row(range.start()).max(rows::after(&last));
             while from < end {
-                let RowRange { rows: found, upto, .. } = self.next_rows(&from, &end, part_bytes)?;
+                let RowRange { rows: found, upto } = self.next_rows(&from, &end, part_bytes)?;
                 from = upto;
 
                 for (row, found) in found {

@@ -55,8 +55,6 @@ pub(super) struct RowRange {
     pub(super) rows: BTreeMap<Bytes, Option<StoredValue>>,
     /// The end of the range, exclusive.
     pub(super) upto: Bytes,
-    /// Whether the engine had a value in the range, even one that no longer counts.
-    has_stored_value: bool,
 }
 
 impl Reader<'_> {
@@ -93,7 +91,7 @@ impl Reader<'_> {
             from = from.max(rows::after(&rows::row_key(after)));
         }
 
-        let mut may_have_stored_value = !after.is_empty();
+        let rows_before = self.row_count;
         while from < end {
             let range = if is_barren {
                 self.view.next_recent_values(slot, &from, &end)
@@ -101,7 +99,6 @@ impl Reader<'_> {
                 self.view.next_rows(&from, &end, READ_BYTES)?
             };
             from = range.upto;
-            may_have_stored_value |= range.has_stored_value;
 
             for (row, found) in range.rows {
                 let key = row.slice_ref(rows::user_key(&row));
@@ -117,7 +114,7 @@ impl Reader<'_> {
             }
         }
 
-        if !may_have_stored_value {
+        if after.is_empty() && self.row_count == rows_before {
             self.barren.insert(slot);
         }
         Ok(None)
@@ -158,7 +155,7 @@ impl View {
             return Ok(StoredPage { rows: Vec::new(), next, ahead: Vec::new() });
         };
 
-        let barren = self.barren.under(&scan.prefix);
+        let barren = self.barren.under(&scan.prefix, self.applied);
         let mut reader = Reader { view: self, scan, barren, bytes: 0, row_count: 0 };
         let (rows, full_at) = reader.read(first, scan.after())?;
         let ahead = if scan.reads_ahead && full_at.is_none() {
@@ -166,7 +163,7 @@ impl View {
         } else {
             Vec::new()
         };
-        self.barren.note(&scan.prefix, reader.barren);
+        self.barren.note(&scan.prefix, self.applied, reader.barren);
 
         let next = full_at
             .or_else(|| Slot::new(first.end()).map(|slot| Place { slot, after: Bytes::new() }));
@@ -178,7 +175,8 @@ impl View {
         self.frozen.iter().chain([&self.active]).map(|table| &**table)
     }
 
-    /// Like [`Self::next_rows`], in a slot where the engine has no value. It skips the tombstones.
+    /// Like [`Self::next_rows`], in a slot where no value of the engine counts. It skips the
+    /// tombstones.
     fn next_recent_values(&self, slot: Slot, from: &Bytes, end: &Bytes) -> RowRange {
         let mut upto = end.clone();
         let mut found: BTreeMap<Bytes, _> = BTreeMap::new();
@@ -195,7 +193,7 @@ impl View {
         }
 
         found.split_off(&upto);
-        RowRange { rows: found, upto, has_stored_value: false }
+        RowRange { rows: found, upto }
     }
 
     /// Reads about `bytes_max` bytes of rows from `from` on, and none from `end` on.
@@ -209,10 +207,8 @@ impl View {
         let mut upto = stored.last().map_or_else(|| end.clone(), |(row, _)| rows::after(row));
 
         let mut found = BTreeMap::new();
-        let mut has_stored_value = false;
         for (row, value) in stored {
             let value = rows::decode_row(&row, value)?;
-            has_stored_value |= value.value.is_some();
             let is_stale = memtable::is_in(&self.stale, &row);
             found.insert(row, (!is_stale).then_some(value));
         }
@@ -227,7 +223,7 @@ impl View {
         }
 
         found.split_off(&upto);
-        Ok(RowRange { rows: found, upto, has_stored_value })
+        Ok(RowRange { rows: found, upto })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kv_core::SlotRange;
+use kv_core::{Offset, SlotRange};
 
 use super::barren::BarrenSlots;
 use super::memtable::{MemTable, is_in};
@@ -22,6 +22,8 @@ pub struct View {
     pub(super) active: Arc<MemTable>,
     /// The slots whose rows in the engine do not count.
     pub(super) stale: Vec<SlotRange>,
+    /// The last entry that it has.
+    pub(super) applied: Offset,
     pub(super) barren: Arc<BarrenSlots>,
     /// The store's counter of changes to the engine, and its value when the view was taken.
     pub(super) changes: Arc<AtomicU64>,

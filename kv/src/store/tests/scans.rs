@@ -123,6 +123,28 @@ async fn polls_of_a_queue_follow_it_through_checkpoints() {
 }
 
 #[tokio::test]
+async fn a_poll_after_a_delete_hides_nothing_from_an_earlier_view() {
+    let dir = dir(EngineKind::MEMORY);
+    let mut store = open(&dir, EngineKind::MEMORY).await;
+    let key = Bytes::from("job");
+    apply(
+        &mut store,
+        vec![entry(1, 1, Operation::Set { key: key.clone(), value: key.clone() })],
+        0,
+    );
+    let position = store.begin_checkpoint(versions(1)).unwrap().run().unwrap();
+    store.end_checkpoint(position);
+
+    let earlier = store.view().unwrap();
+    apply(&mut store, vec![entry(1, 2, Operation::Delete { key: key.clone() })], 0);
+    assert_eq!(all(&store, "", 10), []);
+    assert!(store.barren.under(b"", kv_core::Offset(2)).contains(slot_of(&key)));
+
+    let page = earlier.scan(&Scan::default(), &SlotRange::with(|_| true)).unwrap();
+    assert_eq!(page.rows.len(), 1);
+}
+
+#[tokio::test]
 async fn a_scan_of_scattered_slots_takes_a_request_for_each_shard() {
     let dir = dir(EngineKind::MEMORY);
     let mut store = open(&dir, EngineKind::MEMORY).await;
