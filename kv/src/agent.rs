@@ -63,13 +63,15 @@ use crate::stored_records::StoredRecords;
 /// The term of a lease, in percent of the session timeout (R16). It is over before a silent session
 /// expires, so it delays no failover.
 const TERM_PERCENT: u32 = 70;
+/// No node has a longer term. So a member that cannot find out the writer's term waits this long.
+const TERM_MAX: Duration = Duration::from_millis(2800);
 /// A lease is shorter than its term by this fraction (1/20), for the resolution of the clocks.
 const LEASE_MARGIN_PART: u32 = 20;
-/// Delay between a reply and the next lease write, in percent of the session timeout. One refused
-/// write does not end the lease.
-const RENEW_AFTER_PERCENT: u32 = 28;
+/// Delay between a reply and the next lease write, in percent of the term. One refused write does
+/// not end the lease.
+const RENEW_AFTER_PERCENT: u32 = 40;
 
-const _: () = assert!(2 * RENEW_AFTER_PERCENT < TERM_PERCENT - TERM_PERCENT / LEASE_MARGIN_PART);
+const _: () = assert!(2 * RENEW_AFTER_PERCENT < 100 - 100 / LEASE_MARGIN_PART);
 
 /// Commands of the driver to the agent. The agent answers each with one [`AgentEvent`], after about
 /// a session timeout at the latest. Without a session, it refuses `Lock` and `Set` at once, and
@@ -270,7 +272,7 @@ impl Drop for AgentHandle {
 /// Time after a lease write for which the other members respect the lease (R16).
 #[must_use]
 pub fn lease_term(session_timeout: Duration) -> Duration {
-    session_timeout * TERM_PERCENT / 100
+    TERM_MAX.min(session_timeout * TERM_PERCENT / 100)
 }
 
 /// Time for which a node uses its lease, counted from when the acknowledged write was sent (R16).

@@ -159,8 +159,9 @@ pub enum CoordinationError {
     Unreachable,
     /// The data that was read is not in the format of this version.
     #[error(
-        "the coordination service holds data that this version cannot read; run the version that \
-         wrote it, or use another chroot for this cluster"
+        "the coordination service holds data that this version cannot read, in `shards`, \
+         `placement`, `cluster` or `format`; run the version that wrote it, use another chroot for \
+         this cluster, or delete what was changed by hand and restore the records"
     )]
     Unreadable,
     /// The changes are more than the service takes in one step; nothing happened.
@@ -178,8 +179,8 @@ pub enum CoordinationError {
     Newer(u32),
     /// The service does not permit the call for this identity; nothing happened.
     #[error(
-        "the coordination service refuses this identity: its ACLs or quotas do not allow the \
-         call; start the node with the identity that owns the cluster's znodes"
+        "the coordination service refuses this identity: the password is wrong, or its permissions \
+         or quotas do not allow the call; use the identity that owns the cluster's records"
     )]
     Forbidden,
     /// Anyone may change the cluster's data in the service, and the node's config forbids that.

@@ -9,6 +9,7 @@ use kv_core::placement::{Refused, names};
 use kv_core::{Epoch, Fencing, NodeId, Offset, ShardId};
 use tokio::time::Instant;
 
+use crate::forward::Forwarder;
 use crate::handle::{DriverRequest, NodeHandle};
 use crate::operator::CommandError;
 use crate::status::{ClusterMap, ShardView, Status};
@@ -20,6 +21,8 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time within which a successor must have the entries that were committed at the request.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time within which it must then answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time within which a hand-over must be complete.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -71,9 +74,22 @@ pub(crate) fn shard_of(
 /// writer, or `None` if the role has not reached it; the caller may then try again.
 pub(crate) async fn hand_over(
     node: &NodeHandle,
+    peers: &Forwarder,
     to: Option<NodeId>,
 ) -> Result<Option<NodeId>, CommandError> {
+    // Without the service there is no election, and the shard would be left without a writer.
+    node.commands()?.overview().await?;
+
     let Some(successor) = caught_up(node, to).await? else { return Ok(None) };
+
+    // In an idle shard, a member that has just stopped still seems to have caught up.
+    let asking =
+        async { peers.session(ANSWER_TIMEOUT).await?.info_of(successor, ANSWER_TIMEOUT).await };
+    if !asking.await.is_ok_and(|info| info.status.is_some()) {
+        let why = format!("{successor} does not answer, so {} stays the writer", node.node);
+        return Err(Refused(why).into());
+    }
+
     Ok(match step_down(node, Some(successor), HAND_OVER_TIMEOUT).await {
         ShutdownResult::SteppedDown(writer) if to.is_none_or(|to| to == writer) => Some(writer),
         _ => None,

@@ -369,11 +369,9 @@ impl Content {
                 unread.extend(new.map(CacheKey::Node));
             }
             CacheKey::Node(node) => {
-                let old = match registry::registration(session, node).await {
-                    Ok(Some(registration)) => self.nodes.insert(node, registration),
-                    // The node replaces a registration that someone else has changed.
-                    Ok(None) | Err(CoordinationError::Unreadable) => self.nodes.remove(&node),
-                    Err(error) => return Err(error),
+                let old = match registry::registration(session, node).await? {
+                    Some(registration) => self.nodes.insert(node, registration),
+                    None => self.nodes.remove(&node),
                 };
                 self.last_known.extend(old.map(|registration| (node, registration.address)));
             }

@@ -471,7 +471,7 @@ impl<'a> SessionLoop<'a> {
         }
         self.store_changes();
 
-        self.renewal = Renewal::DueAt(now + timeout * RENEW_AFTER_PERCENT / 100);
+        self.renewal = Renewal::DueAt(now + self.own.term * RENEW_AFTER_PERCENT / 100);
         let until = sent_at + lease_duration(self.own.term, self.config.timing.clock_drift_ppm_max);
         self.channels.notify(AgentEvent::Lease { session: self.session.id(), until });
     }
@@ -566,8 +566,7 @@ impl<'a> SessionLoop<'a> {
 
         let pause = self.session.timeout() / RETRIES_PER_TIMEOUT;
         self.writer_lease.take_if(|lease| lease.writer() != writer);
-        let lease =
-            self.writer_lease.get_or_insert_with(|| WriterLease::new(writer, self.own.term, pause));
+        let lease = self.writer_lease.get_or_insert_with(|| WriterLease::new(writer, pause));
         lease.set_registered(own.is_some_and(|own| own.writer_session == Some(writer.session)));
     }
 

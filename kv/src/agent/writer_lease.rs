@@ -10,6 +10,7 @@ use std::time::Duration;
 use kv_core::WriterRecord;
 use tokio::time::Instant;
 
+use super::TERM_MAX;
 use crate::coordination::lease::{self, LeaseRecord};
 use crate::coordination::registry::Found;
 use crate::coordination::{Change, CoordinationError};
@@ -21,7 +22,7 @@ pub(super) struct WriterLease {
     path: String,
     /// Pause after a failed call.
     pause: Duration,
-    /// The writer's term. Until its record is read, this node's own term stands in for it.
+    /// The writer's term. Until its record is read, the longest possible one stands in for it.
     term: Duration,
     is_registered: bool,
     /// The record, while it lets the writer renew its lease.
@@ -47,12 +48,12 @@ pub(super) enum Step {
 }
 
 impl WriterLease {
-    pub(super) fn new(writer: WriterRecord, own_term: Duration, pause: Duration) -> Self {
+    pub(super) fn new(writer: WriterRecord, pause: Duration) -> Self {
         Self {
             writer,
             path: lease::path(writer.node),
             pause,
-            term: own_term,
+            term: TERM_MAX,
             is_registered: true,
             held: None,
             renewed_by: None,
@@ -160,7 +161,6 @@ mod tests {
     use super::*;
 
     const WRITER: WriterRecord = WriterRecord { node: NodeId(1), session: SessionId(7) };
-    const OWN_TERM: Duration = Duration::from_secs(1);
     const HELD: LeaseRecord = LeaseRecord { session: 7, term_ms: 5000, ended: None };
 
     fn read(lease: &mut WriterLease, found: Option<(u64, LeaseRecord)>, now: Instant) {
@@ -171,7 +171,7 @@ mod tests {
 
     /// A lease that was read at `start`, and whose registration is gone two seconds later.
     fn unregistered(start: Instant) -> (WriterLease, Instant) {
-        let mut lease = WriterLease::new(WRITER, OWN_TERM, Duration::ZERO);
+        let mut lease = WriterLease::new(WRITER, Duration::ZERO);
         read(&mut lease, Some((3, HELD)), start);
         assert_eq!(lease.next(start + 10 * HELD.term()), None, "a registered writer keeps it");
 
@@ -205,6 +205,19 @@ mod tests {
             assert_eq!(lease.next(now + HELD.term()), Some(Step::Ended));
             assert!(!lease.outlasts_registration());
         }
+    }
+
+    /// Regression: the member waited for its own term, which was shorter than the writer's.
+    #[test]
+    fn a_member_that_has_never_seen_the_record_waits_for_any_term() {
+        let now = Instant::now();
+        let mut lease = WriterLease::new(WRITER, Duration::ZERO);
+        lease.set_registered(false);
+        read(&mut lease, None, now);
+        assert_eq!(
+            lease.next_at(now),
+            Some(now + crate::agent::lease_term(Duration::from_hours(1)))
+        );
     }
 
     #[test]

@@ -312,7 +312,7 @@ pub async fn domains(
 }
 
 async fn domain(session: &dyn Session, node: NodeId) -> Result<Option<String>, CoordinationError> {
-    if let Some((_, domain)) = read(session, &domain_path(node)).await? {
+    if let Some(domain) = find(session, &domain_path(node)).await?.value {
         return Ok(Some(domain));
     }
 
@@ -320,12 +320,13 @@ async fn domain(session: &dyn Session, node: NodeId) -> Result<Option<String>, C
     Ok(registration(session, node).await?.map(|found| default_domain(&found.address)))
 }
 
-/// The disk that a node used last, and the version of its record.
+/// The disk that a node used last, and the version of its record, if that is readable.
 pub async fn disk(
     session: &dyn Session,
     node: NodeId,
 ) -> Result<Option<(u64, DiskRecord)>, CoordinationError> {
-    read(session, &disk_path(node)).await
+    let Found { version, value } = find(session, &disk_path(node)).await?;
+    Ok(version.zip(value))
 }
 
 /// The change that writes a node's disk record, if the record still has this version. With `None`
@@ -353,13 +354,14 @@ pub async fn replace_disk(
     }))
 }
 
-/// The accepted data losses of a shard, and the version of the list.
+/// The accepted data losses of a shard, and the version of the list. One that is unreadable counts
+/// as empty.
 pub async fn losses(
     session: &dyn Session,
     shard: ShardId,
 ) -> Result<(Option<u64>, Vec<LossRecord>), CoordinationError> {
-    let (version, losses) = read(session, &losses_path(shard)).await?.unzip();
-    Ok((version, losses.unwrap_or_default()))
+    let Found { version, value } = find(session, &losses_path(shard)).await?;
+    Ok((version, value.unwrap_or_default()))
 }
 
 /// The number of a shard's accepted data losses. The list of losses may have been deleted or set
@@ -424,7 +426,8 @@ pub async fn shards(session: &dyn Session) -> Result<BTreeSet<ShardId>, Coordina
     Ok(ids(session, SHARDS).await?.map(ShardId).collect())
 }
 
-/// The current registration of a node, if there is one. Sets a watch.
+/// The current registration of a node, if there is one. A znode that no node has written is none,
+/// and the node replaces it. Sets a watch.
 pub async fn registration(
     session: &dyn Session,
     node: NodeId,
@@ -432,9 +435,8 @@ pub async fn registration(
     let Some(znode) = session.read(&node_path(node)).await? else {
         return Ok(None);
     };
-    let NodeJson { address } = decode(&znode.data)?;
-    let session = znode.owner.ok_or(CoordinationError::Unreadable)?;
-    Ok(Some(Registration { session, address }))
+    let found = znode.owner.zip(decode(&znode.data).ok());
+    Ok(found.map(|(session, NodeJson { address })| Registration { session, address }))
 }
 
 /// A shard's revision and record. Sets a watch.

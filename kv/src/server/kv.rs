@@ -296,7 +296,7 @@ impl Kv for KvService {
         let new_writer = match view.writer {
             Some(writer) if writer == self.handle.node && to == Some(writer) => to,
             Some(writer) if writer == self.handle.node => {
-                hand_over::hand_over(&self.handle, to).await?
+                hand_over::hand_over(&self.handle, &self.forwarder, to).await?
             }
             Some(writer) if !request.is_forwarded => {
                 let client = self.forwarder.session(DEADLINE_DEFAULT).await;

@@ -162,7 +162,11 @@ impl Status {
             .iter()
             .any(|&(epoch, first, _)| epoch >= view.epoch && first <= self.committed);
 
-        let (kind, why) = if self.is_repairing {
+        // A node that is cut off from the service cannot know this, but the map of another one can.
+        let (kind, why) = if map.down.contains(&node) {
+            let why = format!("{node} is not registered with the coordination service");
+            (ProblemKind::Unregistered, why)
+        } else if self.is_repairing {
             (
                 ProblemKind::Repairing,
                 format!("{node} may have lost data, and copies it from the writer"),

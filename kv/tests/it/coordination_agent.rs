@@ -165,6 +165,22 @@ async fn a_shard_record_that_is_deleted_or_set_back_stops_the_node() {
     }
 }
 
+/// Regression: commands failed, and the node stopped when it registered next.
+#[tokio::test]
+async fn junk_in_records_that_the_cluster_can_do_without_is_ignored() {
+    let service = Embedded::in_memory(SESSION_TIMEOUT);
+    let mut agent = start_agent(&service, 1, 1, 1);
+    agent.shard().await;
+
+    let operator = service.connect().await.unwrap();
+    for path in ["losses/0", "nodes/9", "disks/9", "domains/9"].map(str::to_owned) {
+        let junk = Change::Create { path, data: b"junk".to_vec(), mode: CreateMode::Persistent };
+        operator.multi(vec![junk]).await.unwrap();
+    }
+    let snapshot = kv::coordination::snapshot::Snapshot::read(&*operator).await.unwrap();
+    assert_eq!(Vec::from_iter(snapshot.cluster.nodes.into_keys()), [NodeId(1)]);
+}
+
 #[tokio::test]
 async fn records_of_a_later_format_are_refused() {
     let service = Embedded::in_memory(SESSION_TIMEOUT);

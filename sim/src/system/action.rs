@@ -101,16 +101,24 @@ pub const SELF_HEALING: [&str; 8] =
 /// The records that only a restore puts back.
 const RESTORED: [&str; 2] = ["shards/N", "placement"];
 
-/// Checks that a path has one of these forms.
-fn check_path(key: &str, path: &str, forms: &[&str]) -> Result<(), Problem> {
-    let form = match path.split_once('/') {
-        Some((parent, number)) if number.parse::<u16>().is_ok() => format!("{parent}/N"),
-        _ => path.to_owned(),
+/// Checks that a path has one of these forms, and names a node or a shard of the scenario.
+fn check_path(scenario: &Scenario, key: &str, path: &str, forms: &[&str]) -> Result<(), Problem> {
+    let exists = |parent, number| match parent {
+        "shards" | "losses" => number < scenario.topology().shards_max(),
+        _ => (1..=scenario.cluster.nodes).contains(&number),
     };
-    if forms.contains(&form.as_str()) && !path.ends_with('N') {
+    let form = match path.split_once('/') {
+        Some((parent, number)) => {
+            number.parse().is_ok_and(|number| exists(parent, number)).then(|| format!("{parent}/N"))
+        }
+        None => Some(path.to_owned()),
+    };
+
+    if form.is_some_and(|form| forms.contains(&form.as_str())) {
         return Ok(());
     }
-    Err(Problem::range(key, path, forms.join(", ")))
+    let allowed = format!("{}, where N is a node or a shard of the cluster", forms.join(", "));
+    Err(Problem::range(key, path, allowed))
 }
 
 /// An action of the store with a target.
@@ -146,6 +154,16 @@ pub fn order<T>(action: &Action<T>, node: u64) -> Result<Order, Problem> {
     Order::parse(&action.name, &value).map_err(Problem::Invalid)
 }
 
+/// Checks that a `changed_record` outlasts the age of its copy.
+pub(super) fn check_copy(
+    scenario: &Scenario,
+    scheduled: &ScheduledFault,
+    action: &Action,
+) -> Result<(), Problem> {
+    let ChangedRecord { backup, .. } = argument(action)?;
+    backup.map_or(Ok(()), |age| scheduled.check_age("backup", age.0, &scenario.workload))
+}
+
 /// Checks the value of an action against the cluster of a scenario.
 pub(super) fn check(
     scenario: &Scenario,
@@ -162,13 +180,13 @@ pub(super) fn check(
     let why = match action.name {
         LOST_RECORDS => {
             let LostRecords { only, backup, .. } = argument(action)?;
-            only.map_or(Ok(()), |path| check_path("only", &path, &RESTORED))?;
+            only.map_or(Ok(()), |path| check_path(scenario, "only", &path, &RESTORED))?;
             return backup.map_or(Ok(()), check_age);
         }
         CHANGED_RECORD => {
-            let ChangedRecord { path, backup } = argument(action)?;
-            check_path("path", &path, &SELF_HEALING)?;
-            return backup.map_or(Ok(()), check_age);
+            let ChangedRecord { path, .. } = argument(action)?;
+            check_path(scenario, "path", &path, &SELF_HEALING)?;
+            return check_copy(scenario, scheduled, action);
         }
         SLOW_COORDINATION if argument::<HumanDuration, _>(action)?.0 == Duration::ZERO => {
             "changes nothing; give a delay".to_owned()

@@ -303,7 +303,7 @@ impl FaultDraw<'_> {
             // A fault that sets a record back has to outlast the age of its copy.
             let Fault::Action(drawn) = &fault else { return scheduled };
             if drawn.name != CHANGED_RECORD
-                || action::check(self.scenario, &scheduled, drawn).is_ok()
+                || action::check_copy(self.scenario, &scheduled, drawn).is_ok()
             {
                 return scheduled;
             }

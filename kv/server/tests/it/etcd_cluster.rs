@@ -3,6 +3,7 @@
 //! Method: clients run all the time, and the checker checks their history.
 
 use crate::etcd::{self, etcdctl};
+use crate::support::served::kv;
 use crate::support::zookeeper_cluster::Cluster;
 
 #[test]
@@ -31,4 +32,18 @@ fn a_cluster_over_etcd_outlives_its_writers_and_their_records() {
     assert_eq!(said, format!("done: n{to} is the writer of shard s0\n"));
     cluster.wait_for_writes(20);
     cluster.judge();
+}
+
+/// Regression: the writer stepped down, and the shard had none until the service returned.
+#[test]
+#[ignore = "long, needs servers"]
+fn a_hand_over_is_refused_while_the_service_is_down() {
+    let (servers, addresses) = etcd::start(1);
+    let cluster = Cluster::over(servers, format!("etcd://{}/test", addresses[0]), "2s", 12);
+    cluster.service.kill(1);
+
+    let hand_over = ["admin", "hand-over", "--node", cluster.address(0)];
+    let refused = kv().args(hand_over).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("coordination"), "{refused:?}");
+    cluster.wait_for_writes(20);
 }

@@ -98,10 +98,8 @@ pub(super) async fn place(
 
     let mut sessions = BTreeMap::new();
     for node in registry::nodes(session).await? {
-        match registry::registration(session, node).await {
-            Ok(Some(registration)) => drop(sessions.insert(node, registration.session)),
-            Ok(None) | Err(CoordinationError::Unreadable) => {}
-            Err(error) => return Err(error),
+        if let Some(registration) = registry::registration(session, node).await? {
+            sessions.insert(node, registration.session);
         }
     }
 
