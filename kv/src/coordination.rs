@@ -179,8 +179,8 @@ pub enum CoordinationError {
     Newer(u32),
     /// The service does not permit the call for this identity; nothing happened.
     #[error(
-        "the coordination service refuses this identity: the password is wrong, or its permissions \
-         or quotas do not allow the call; use the identity that owns the cluster's records"
+        "the coordination service refuses this identity: check its password, its permissions and \
+         its quotas, and use the identity that owns the cluster's records"
     )]
     Forbidden,
     /// Anyone may change the cluster's data in the service, and the node's config forbids that.
