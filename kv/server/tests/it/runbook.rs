@@ -1,7 +1,7 @@
 //! Goal: each procedure of `docs/store/runbook.md` works, and no command of an operator loses data,
 //! gets stuck, or reports what did not happen.
 //! Method: `kv serve` runs in separate processes over a real ZooKeeper, and the tests run `kv` as
-//! an operator does. Most of them repeat a defect that testers found from outside.
+//! an operator does. Most of them are regression tests.
 
 mod limits;
 
