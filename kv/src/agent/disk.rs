@@ -29,7 +29,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::{NodeId, ShardId, Version};
+use kv_core::{NodeId, SessionId, ShardId, Version};
 
 use crate::coordination::registry::{self, DiskRecord, Found};
 use crate::coordination::{Change, CoordinationError, Session};
@@ -68,6 +68,8 @@ pub(super) struct Comparison {
     pub(super) finding: Finding,
     /// The shard that has the node as a member.
     pub(super) shard: Option<ShardId>,
+    /// The session that the record of that shard names as its writer.
+    pub(super) writer: Option<SessionId>,
     /// The shard to which the disk belongs.
     pub(super) home: Option<ShardId>,
     /// Version of the disk's record, for the change that updates it. None if there is no record.
@@ -116,7 +118,8 @@ pub(super) async fn compare(
         None => Finding::Intact,
     };
 
-    Ok(Comparison { finding, shard, home, version, losses })
+    let writer = member_of.and_then(|record| record.writer).map(|writer| writer.session);
+    Ok(Comparison { finding, shard, writer, home, version, losses })
 }
 
 /// Disk of a registered node, and its record.

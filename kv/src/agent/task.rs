@@ -411,7 +411,7 @@ impl Opening<'_> {
         changes.extend(domain);
 
         let term = lease_term(session.timeout());
-        let own_lease = LeaseRecord::new(session.id(), term, lease.value, earlier);
+        let own_lease = LeaseRecord::new(session.id(), term, lease.value, earlier, compared.writer);
         changes.push(lease::write(node, lease.version, &own_lease));
 
         let address = &self.config.advertise;

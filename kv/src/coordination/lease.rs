@@ -35,18 +35,26 @@ pub struct LeaseRecord {
 
 impl LeaseRecord {
     /// The record of a new session, which replaces `before`. `ended` are sessions of the node that
-    /// use no lease any more, the newest last.
+    /// use no lease any more, the newest last. An election waits for the lease of `writer`, so the
+    /// record names that one as ended if it can.
     #[must_use]
     pub fn new(
         session: SessionId,
         term: Duration,
         before: Option<Self>,
         ended: &[SessionId],
+        writer: Option<SessionId>,
     ) -> Self {
+        let has_ended = |writer: &SessionId| {
+            ended.contains(writer) || before.is_some_and(|before| before.has_ended(*writer))
+        };
+        let writer = writer.filter(|writer| *writer != session).filter(has_ended);
+
         let mut ended = ended.iter().map(|ended| ended.0).filter(|ended| *ended != session.0);
-        let ended = match before {
-            Some(before) => ended.find(|ended| *ended == before.session).or(before.ended),
-            None => ended.next_back(),
+        let ended = match (writer, before) {
+            (Some(writer), _) => Some(writer.0),
+            (None, Some(before)) => ended.find(|ended| *ended == before.session).or(before.ended),
+            (None, None) => ended.next_back(),
         };
         let term_ms = u64::try_from(term.as_micros().div_ceil(1000)).unwrap_or(u64::MAX);
         Self { session: session.0, term_ms, ended }

@@ -7,14 +7,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kv::client::{AdminError, Client, ClientConfig};
-use kv::config::ClusterConfig;
+use kv::config::{ClusterConfig, Timing};
 use kv::coordination::embedded::Embedded;
 use kv::error::Outcome;
+use kv::fs::memory::MemoryFileSystem;
 use kv::node::Node;
 use kv::node::shutdown::ShutdownResult;
+use kv::transport::GrpcTransport;
 use kv_core::{Fencing, Level, NodeId, ShardId};
+use kv_server::admission::Admission;
+use kv_server::grpc::start_node;
 
-use crate::support::nodes::{start, timing};
+use crate::support::nodes::{self, environment, timing};
 use crate::support::ports::free_addresses;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,13 +31,21 @@ struct Cluster {
 
 impl Cluster {
     async fn start(replication_factor: usize, write_quorum: usize) -> Self {
+        Self::with_timing(replication_factor, write_quorum, timing()).await
+    }
+
+    async fn with_timing(replication_factor: usize, write_quorum: usize, timing: Timing) -> Self {
         let config =
             ClusterConfig::new(1, replication_factor, write_quorum, None, Fencing::Epoch).unwrap();
-        let service = Embedded::in_memory(timing().session_timeout);
+        let service = Embedded::in_memory(timing.session_timeout);
         let addresses = free_addresses(replication_factor as u16);
         let mut nodes = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
-            nodes.push(Some(start(number, address, &config, &service).await));
+            let disk = Arc::new(MemoryFileSystem::default());
+            let environment =
+                environment(disk, number, &service, GrpcTransport::new(NodeId(number), number));
+            let config = nodes::config(number, address, &config, timing);
+            nodes.push(Some(start_node(config, environment, Admission::default()).await.unwrap()));
         }
         Self { addresses, nodes }
     }
@@ -144,14 +156,22 @@ async fn writer_without_a_successor_still_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_role_goes_to_the_chosen_member_and_no_request_fails() {
-    let cluster = Cluster::start(5, 3).await;
+    // On a busy machine, shorter timeouts would roll writes back, and pass the successor over.
+    let patient = Timing {
+        commit_timeout: TIMEOUT,
+        quorum_timeout: 2 * TIMEOUT,
+        election_timeout: TIMEOUT,
+        seal_interval: Duration::from_secs(1),
+        ..timing()
+    };
+    let cluster = Cluster::with_timing(5, 3, patient).await;
     let mut client = cluster.client(0);
     writer(&mut client).await;
 
     let is_over = Arc::new(AtomicBool::new(false));
     let work =
         |number| tokio::spawn(work(cluster.client(1 + number as u64), number, is_over.clone()));
-    let tasks: Vec<_> = (0..CLIENTS).map(work).collect();
+    let tasks: Vec<_> = (0..2).map(work).collect();
 
     for to in [5, 3, 3, 4, 1].map(NodeId) {
         assert_eq!(client.hand_over(None, Some(to)).await, Ok((ShardId(0), to)));

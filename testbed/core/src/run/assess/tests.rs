@@ -233,7 +233,7 @@ fn a_stuck_cluster_shows_the_last_call_that_failed() {
 
 #[test]
 fn a_known_failure_is_listed_with_its_evidence() {
-    let failure = Failure::new(Kind::Invariant, "it is the old bug");
+    let failure = Failure::new(Kind::Invariant, "it is the old bug\nwith a second line");
     let result = RunResult { failures: vec![failure.clone()], ..RunResult::default() };
     let scenario = "known_failures = ['an invariant is broken']".to_owned();
     let (scenario, row) = Row { scenario, result, ..Row::default() }.complete();
