@@ -233,13 +233,14 @@ fn a_stuck_cluster_shows_the_last_call_that_failed() {
 
 #[test]
 fn a_known_failure_is_listed_with_its_evidence() {
-    let failure = Failure::new(Kind::Invariant, "it is the old bug\nwith a second line");
-    let result = RunResult { failures: vec![failure.clone()], ..RunResult::default() };
+    let failures = ["the old bug", "it again"].map(|detail| Failure::new(Kind::Invariant, detail));
+    let result = RunResult { failures: failures.to_vec(), ..RunResult::default() };
     let scenario = "known_failures = ['an invariant is broken']".to_owned();
     let (scenario, row) = Row { scenario, result, ..Row::default() }.complete();
 
     let excused = row.assess(&scenario).excused;
-    assert_eq!(Vec::from_iter(excused.iter().flat_map(|one| &one.evidence)), [&failure.reason()]);
+    let evidence = Vec::from_iter(excused.into_iter().flat_map(|one| one.evidence));
+    assert_eq!(evidence, failures.map(|failure| failure.reason()));
 }
 
 #[test]
