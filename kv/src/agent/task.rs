@@ -16,10 +16,10 @@ use super::failures::Failures;
 use super::identity::{self, Joined};
 use super::renewal::OwnRecords;
 use super::session::{SessionEnd, SessionLoop};
-use super::{AgentEvent, AgentState, Command, Request, lease_term, mismatch};
+use super::{AgentEvent, AgentState, Command, Request, TERM_MAX, lease_term, mismatch};
 use crate::config::NodeConfig;
 use crate::coordination::lease::{self, LeaseRecord};
-use crate::coordination::registry::{self, Registered};
+use crate::coordination::registry::{self, Found, Registered};
 use crate::coordination::{CoordinationError, Session, SessionEvent};
 use crate::data_dir::{self, DataDirError, DiskIdentity};
 use crate::environment::Environment;
@@ -169,9 +169,34 @@ struct Attempts {
     is_marked: bool,
     /// Number of lease writes that each other session of the node had made when it was first seen.
     lease_writes: BTreeMap<SessionId, u64>,
+    /// The time at which each version of the record of the node's lease was first seen.
+    lease_seen_at: BTreeMap<Option<u64>, Instant>,
 }
 
 impl Attempts {
+    /// Waits for the end of a lease that an unknown process holds as this node, as after a reboot.
+    /// The registration replaces its record, so the other members could no longer tell its term.
+    /// Returns its session if the lease ends with the next write of the record.
+    async fn outwait_lease(
+        &mut self,
+        session: &dyn Session,
+        node: NodeId,
+        lease: Found<LeaseRecord>,
+        holder: SessionId,
+    ) -> Result<Option<SessionId>, CoordinationError> {
+        let Some(record) = lease.value.filter(|record| record.is_held_by(holder)) else {
+            return Ok(None);
+        };
+        let seen_at = *self.lease_seen_at.entry(lease.version).or_insert_with(Instant::now);
+        let ends_at = seen_at + record.term().min(TERM_MAX);
+
+        // While the id is taken, the attempt fails anyway.
+        if registry::registration(session, node).await?.is_none() {
+            tokio::time::sleep_until(ends_at).await;
+        }
+        Ok((Instant::now() >= ends_at).then_some(holder))
+    }
+
     /// Whether another process keeps renewing the lease of the node.
     async fn sees_live_process(
         &mut self,
@@ -410,8 +435,14 @@ impl Opening<'_> {
         }
         changes.extend(domain);
 
+        let mut ended = earlier.to_vec();
+        let is_unknown = |writer: &SessionId| *writer != session.id() && !earlier.contains(writer);
+        if let Some(writer) = compared.writer.filter(is_unknown) {
+            ended.extend(attempts.outwait_lease(session, node, lease, writer).await?);
+        }
+
         let term = lease_term(session.timeout());
-        let own_lease = LeaseRecord::new(session.id(), term, lease.value, earlier, compared.writer);
+        let own_lease = LeaseRecord::new(session.id(), term, lease.value, &ended, compared.writer);
         changes.push(lease::write(node, lease.version, &own_lease));
 
         let address = &self.config.advertise;

@@ -44,7 +44,7 @@ impl Cluster {
             let disk = Arc::new(MemoryFileSystem::default());
             let environment =
                 environment(disk, number, &service, GrpcTransport::new(NodeId(number), number));
-            let config = nodes::config(number, address, &config, timing);
+            let config = nodes::config(number, address, &config, timing.clone());
             nodes.push(Some(start_node(config, environment, Admission::default()).await.unwrap()));
         }
         Self { addresses, nodes }

@@ -112,12 +112,12 @@ impl Site {
     }
 
     /// Repeats a command until it prints a text.
-    fn until(&self, arguments: &str, text: &str) {
+    fn until(&self, arguments: &str, text: &str) -> String {
         let started = Instant::now();
         loop {
             let said = printed(&self.command(arguments).output().unwrap());
             if said.contains(text) {
-                return;
+                return said;
             }
             assert!(started.elapsed() < Duration::from_secs(60), "no `{text}` in: {said}");
             std::thread::sleep(Duration::from_millis(100));
@@ -269,8 +269,8 @@ fn slots_that_came_by_a_migration_are_served_after_an_accepted_loss() {
     site.start(&[4, 5, 6]);
     site.until("admin status", "repairing: n4, n5, n6");
 
-    let info = site.run("info");
-    assert_has(&info, "slots 512..1024 cannot be served");
+    // A node that has just registered may not have read the shards yet.
+    let info = site.until("info", "slots 512..1024 cannot be served");
     assert!(!info.contains(" ok "), "{info}");
 
     site.run("admin accept-loss --lost 4,5,6");

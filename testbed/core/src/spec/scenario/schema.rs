@@ -71,7 +71,7 @@ fn add_kinds(generator: &mut SchemaGenerator) {
     let rules = json!({
         "additionalProperties": { "type": ["string", "number", "boolean", "array"] },
         // Only these actions of the simulator take a table.
-        "patternProperties": { "^(load|lost_records)$": {} },
+        "patternProperties": { "^(changed_record|load|lost_records)$": {} },
         "anyOf": [{ "oneOf": starts }, { "required": ["point"] }],
         "if": { "anyOf": has_kind },
         "then": { "oneOf": has_kind, "propertyNames": known },
