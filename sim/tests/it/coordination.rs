@@ -20,7 +20,6 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
-const DRIFT_PPM: u32 = 10_000;
 const SEEDS: std::ops::Range<u64> = 0..20;
 
 /// Runs a simulation once for each seed, each in its own thread.

@@ -9,10 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use kv::agent::{AgentEvent, AgentState, Command, Disk};
 use kv::config::Timing;
-use kv::coordination::{Coordination, CoordinationError, Session};
+use kv::coordination::Coordination;
 use kv::fs::memory::MemoryFileSystem;
 use kv_conformance::agent::{self, Agent};
 use kv_core::{Epoch, NodeId};
