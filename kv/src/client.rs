@@ -578,7 +578,9 @@ impl Client {
         }
 
         let reach = |address: &'_ String| {
-            let (pool, address, time) = (self.pool.clone(), address.clone(), retry.attempt_time());
+            let pool = self.pool.clone();
+            let address = address.clone();
+            let time = retry.attempt_time();
             Box::pin(async move { pool.info(&address, time).await })
         };
         futures::future::select_ok(nodes.values().map(reach)).await.is_err()

@@ -180,7 +180,8 @@ async fn cost(
     limit: usize,
     expected: usize,
 ) -> anyhow::Result<f64> {
-    let (before, began) = (cpu_time(servers)?, Instant::now());
+    let before = cpu_time(servers)?;
+    let began = Instant::now();
     let mut reads = 0;
     while began.elapsed() < READING {
         let found = client.list(prefix, limit).await?;
@@ -240,7 +241,8 @@ async fn hand_overs(kv: &SplitbrainCluster) -> anyhow::Result<Vec<f64>> {
     let mut pauses = Vec::new();
     for _ in 0..HAND_OVERS {
         let writing = async {
-            let (began, mut longest) = (Instant::now(), Duration::ZERO);
+            let began = Instant::now();
+            let mut longest = Duration::ZERO;
             while began.elapsed() < READING / 4 {
                 let sent = Instant::now();
                 writer.write("busy".into(), Some(VALUE)).await?;

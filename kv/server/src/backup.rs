@@ -294,7 +294,8 @@ async fn write_all(
 fn next_batch(
     rows: &mut impl Iterator<Item = Result<(Bytes, Bytes), BackupError>>,
 ) -> Result<Vec<(Bytes, Bytes)>, BackupError> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     while batch.len() < MANY_MAX
         && bytes < BATCH_BYTES
         && let Some((key, value)) = rows.next().transpose()?

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures::future::join_all;
 use kv_core::{Condition, slot_of};
 
-use super::Client;
 use super::pool::Rpc;
+use super::{Client, ClientConfig};
 use crate::wire::{proto, write_if_to_proto};
 
 /// Keys and their values.
@@ -41,12 +41,12 @@ impl Client {
         rows: &Rows,
         condition: &Condition,
     ) -> Option<Vec<bool>> {
-        let (connect_timeout, timeout) = (self.config.attempt_timeout, self.config.timeout);
+        let ClientConfig { attempt_timeout, timeout, .. } = self.config;
         let write = |(key, value)| write_if_to_proto(key, Some(value), condition.clone(), timeout);
         let message = proto::WriteManyRequest { writes: rows.iter().cloned().map(write).collect() };
         let call = async |mut rpc: Rpc, request| rpc.write_many(request).await;
 
-        let reply = self.pool.operate(&writer?, connect_timeout, timeout, message, call).await;
+        let reply = self.pool.operate(&writer?, attempt_timeout, timeout, message, call).await;
         Some(reply.ok()?.ok()?.is_done)
     }
 }

@@ -13,12 +13,9 @@ use kv::error::Outcome;
 use kv::fs::memory::MemoryFileSystem;
 use kv::node::Node;
 use kv::node::shutdown::ShutdownResult;
-use kv::transport::GrpcTransport;
 use kv_core::{Fencing, Level, NodeId, ShardId};
-use kv_server::admission::Admission;
-use kv_server::grpc::start_node;
 
-use crate::support::nodes::{self, environment, timing};
+use crate::support::nodes::{self, start_with, timing};
 use crate::support::ports::free_addresses;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,10 +39,8 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (number, address) in (1..).zip(&addresses) {
             let disk = Arc::new(MemoryFileSystem::default());
-            let environment =
-                environment(disk, number, &service, GrpcTransport::new(NodeId(number), number));
             let config = nodes::config(number, address, &config, timing.clone());
-            nodes.push(Some(start_node(config, environment, Admission::default()).await.unwrap()));
+            nodes.push(Some(start_with(disk, config, &service).await));
         }
         Self { addresses, nodes }
     }

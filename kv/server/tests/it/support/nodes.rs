@@ -46,7 +46,16 @@ pub(crate) async fn start_on(
     cluster: &ClusterConfig,
     service: &Embedded,
 ) -> Node {
-    let config = config(number, address, cluster, timing());
+    start_with(file_system, config(number, address, cluster, timing()), service).await
+}
+
+/// Starts a node with a given config.
+pub(crate) async fn start_with(
+    file_system: Arc<dyn FileSystem>,
+    config: NodeConfig,
+    service: &Embedded,
+) -> Node {
+    let number = config.id.0;
     let transport = GrpcTransport::new(config.id, number);
     let environment = environment(file_system, number, service, transport);
     start_node(config, environment, Admission::default()).await.unwrap()
