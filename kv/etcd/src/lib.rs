@@ -42,7 +42,12 @@ pub mod proto {
 }
 
 /// The kind, for `--coordination etcd://…`.
-pub const ETCD: CoordinationKind = CoordinationKind { name: "etcd", title: "etcd", open };
+pub const ETCD: CoordinationKind = CoordinationKind {
+    name: "etcd",
+    title: "etcd",
+    example: "etcd1:2379,etcd2:2379,etcd3:2379",
+    open,
+};
 
 fn open(config: ServiceConfig) -> Result<Arc<dyn Coordination>, OpenError> {
     Ok(Arc::new(Etcd::new(config)))

@@ -31,8 +31,12 @@ use kv::coordination::{Coordination, CoordinationError, Session};
 use kv::units::HumanDuration;
 
 /// The kind, for `--coordination zookeeper://…`.
-pub const ZOOKEEPER: CoordinationKind =
-    CoordinationKind { name: "zookeeper", title: "ZooKeeper", open };
+pub const ZOOKEEPER: CoordinationKind = CoordinationKind {
+    name: "zookeeper",
+    title: "ZooKeeper",
+    example: "zk1:2181,zk2:2181,zk3:2181",
+    open,
+};
 
 fn open(config: ServiceConfig) -> Result<Arc<dyn Coordination>, OpenError> {
     if config.access.connector.is_some() {

@@ -15,6 +15,8 @@ pub struct CoordinationKind {
     pub name: &'static str,
     /// The name in messages.
     pub title: &'static str,
+    /// A list of servers, for messages that show how to write one.
+    pub example: &'static str,
     /// Prepares the service, without connecting. It must refuse a setting that it cannot obey.
     pub open: fn(ServiceConfig) -> Result<Arc<dyn Coordination>, OpenError>,
 }

@@ -221,7 +221,7 @@ fn config_errors_name_key_value_and_allowed_range() {
         ),
         (
             &format!("{data}[coordination]\nkind = \"zookeeper\""),
-            &["coordination.servers is not set", "HOST:PORT,HOST:PORT"],
+            &["coordination.servers is not set", "zk1:2181"],
         ),
         (
             &format!("{data}[coordination]\nservers = \"a:1\""),

@@ -155,8 +155,9 @@ impl ConfigFile {
                 Ok(Some(Location { kind, address }))
             }
             (Some(kind), None) => bail!(
-                "coordination.servers is not set; set it to {}'s servers, as \"HOST:PORT,HOST:PORT,HOST:PORT/splitbrain\"",
-                kind.title
+                "coordination.servers is not set; set it to {}'s servers, such as \"{}/splitbrain\"",
+                kind.title,
+                kind.example
             ),
             (None, Some(servers)) => bail!(
                 "coordination.servers is \"{servers}\", but coordination.kind is \"embedded\"; set it to \"zookeeper\" or \"etcd\""
