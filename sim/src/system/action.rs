@@ -154,13 +154,17 @@ pub fn order<T>(action: &Action<T>, node: u64) -> Result<Order, Problem> {
     Order::parse(&action.name, &value).map_err(Problem::Invalid)
 }
 
-/// Checks that a `changed_record` outlasts the age of its copy.
+/// Checks that a fault that sets records back outlasts the age of its copy.
 pub(super) fn check_copy(
     scenario: &Scenario,
     scheduled: &ScheduledFault,
     action: &Action,
 ) -> Result<(), Problem> {
-    let ChangedRecord { backup, .. } = argument(action)?;
+    let backup = match action.name {
+        LOST_RECORDS => argument::<LostRecords, _>(action)?.backup,
+        CHANGED_RECORD => argument::<ChangedRecord, _>(action)?.backup,
+        _ => None,
+    };
     backup.map_or(Ok(()), |age| scheduled.check_age("backup", age.0, &scenario.workload))
 }
 
@@ -175,13 +179,11 @@ pub(super) fn check(
     let nodes = scenario.cluster.nodes;
     let members = scenario.topology().shards().saturating_mul(shard_size);
 
-    let check_age = |age: HumanDuration| scheduled.check_age("backup", age.0, &scenario.workload);
-
     let why = match action.name {
         LOST_RECORDS => {
-            let LostRecords { only, backup, .. } = argument(action)?;
+            let LostRecords { only, .. } = argument(action)?;
             only.map_or(Ok(()), |path| check_path(scenario, "only", &path, &RESTORED))?;
-            return backup.map_or(Ok(()), check_age);
+            return check_copy(scenario, scheduled, action);
         }
         CHANGED_RECORD => {
             let ChangedRecord { path, .. } = argument(action)?;
