@@ -1,14 +1,13 @@
-//! Replaces pieces of Rust source by other code, without a parser.
-//!
-//! rustfmt puts the closing brace of a function on a line of its own, at the indentation of its
-//! `fn`. CI checks the format, so the body of a function is found by its name. Planted bugs
-//! (`planted.rs`) and the exercises of the course are made of such replacements.
+//! Replaces pieces of Rust source by other code. Planted bugs (`planted.rs`) and the exercises of
+//! the course are made of such replacements.
 
 use std::cmp::Reverse;
 use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
+use syn::spanned::Spanned as _;
+use syn::visit::{self, Visit};
 
 /// A changed piece of the product.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -31,11 +30,11 @@ impl Change {
         let Some(find) = &self.find else {
             let function =
                 self.function.as_deref().context("a change needs `find` or `function`")?;
-            return Ok(self::function(source, function)?.body);
+            return body(source, function);
         };
 
         let bodies = match &self.function {
-            Some(function) => self::bodies(source, function),
+            Some(function) => bodies(source, function)?,
             None => std::iter::once(0..source.len()).collect(),
         };
         if let (Some(function), []) = (&self.function, &bodies[..]) {
@@ -61,77 +60,54 @@ pub(crate) struct Cut {
     pub(crate) replacement: String,
 }
 
-/// A function of a file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Function<'s> {
-    pub(crate) name: &'s str,
-    /// Number of spaces before its `fn`.
-    pub(crate) indentation: usize,
-    /// The lines between its braces.
-    pub(crate) body: Range<usize>,
+/// Collects the blocks of the functions of a name, inner ones included.
+struct Blocks<'a> {
+    name: &'a str,
+    found: Vec<Range<usize>>,
 }
 
-/// Finds all functions whose body has lines of its own, inner ones included, in the order of their
-/// ends.
-pub(crate) fn functions(source: &str) -> Vec<Function<'_>> {
-    let mut found = Vec::new();
-    let mut open: Vec<Function<'_>> = Vec::new();
-    let mut start = 0;
-
-    for line in source.split_inclusive('\n') {
-        let end = start + line.len();
-        let code = line.trim();
-        let indentation = line.len() - line.trim_start().len();
-        if let Some(name) = declared(code) {
-            open.push(Function { name, indentation, body: 0..0 });
+impl Blocks<'_> {
+    fn add(&mut self, signature: &syn::Signature, block: Option<&syn::Block>) {
+        if signature.ident == self.name {
+            self.found.extend(block.map(|block| block.brace_token.span.span().byte_range()));
         }
-
-        // A signature may have several lines. The body begins after the one that ends with `{`.
-        if let Some(last) = open.last_mut() {
-            let has_begun = last.body.start > 0;
-            if has_begun && indentation == last.indentation && code.starts_with('}') {
-                last.body.end = start;
-                found.extend(open.pop());
-            } else if !has_begun && code.ends_with('{') {
-                last.body.start = end;
-            } else if !has_begun && code.ends_with([';', '}']) {
-                open.pop(); // It has no body, or one on the same line.
-            }
-        }
-        start = end;
     }
-    found
 }
 
-/// Finds the only function of a name.
-///
-/// # Errors
-/// When the file has no such function, or several.
-pub(crate) fn function<'s>(source: &'s str, name: &str) -> anyhow::Result<Function<'s>> {
-    let mut of_name = functions(source).into_iter().filter(|found| found.name == name);
-    let found = of_name.next().with_context(|| format!("there is no function `{name}`"))?;
-    ensure!(of_name.next().is_none(), "there are several functions `{name}`");
-    Ok(found)
+impl Visit<'_> for Blocks<'_> {
+    fn visit_item_fn(&mut self, function: &syn::ItemFn) {
+        self.add(&function.sig, Some(&function.block));
+        visit::visit_item_fn(self, function);
+    }
+
+    fn visit_impl_item_fn(&mut self, function: &syn::ImplItemFn) {
+        self.add(&function.sig, Some(&function.block));
+        visit::visit_impl_item_fn(self, function);
+    }
+
+    fn visit_trait_item_fn(&mut self, function: &syn::TraitItemFn) {
+        self.add(&function.sig, function.default.as_ref());
+        visit::visit_trait_item_fn(self, function);
+    }
 }
 
-/// Finds the bodies of all functions of a name.
-pub(crate) fn bodies(source: &str, function: &str) -> Vec<Range<usize>> {
-    functions(source)
-        .into_iter()
-        .filter(|found| found.name == function)
-        .map(|found| found.body)
-        .collect()
-}
+/// The lines between the braces of each function of a name. One without such lines is left out.
+fn bodies(source: &str, name: &str) -> anyhow::Result<Vec<Range<usize>>> {
+    let mut blocks = Blocks { name, found: Vec::new() };
+    blocks.visit_file(&syn::parse_file(source).context("the file is not valid Rust")?);
 
-/// The name of the function that a line begins to declare.
-fn declared(code: &str) -> Option<&str> {
-    let (before, after) = code.split_once("fn ")?;
-    let is_qualifier = |word: &str| {
-        matches!(word, "pub" | "const" | "async" | "unsafe" | "extern") || word.starts_with("pub(")
+    let inner_lines = |block: Range<usize>| {
+        let text = &source[block.clone()];
+        Some(block.start + text.find('\n')? + 1..block.start + text.rfind('\n')? + 1)
     };
-    let name_end = after.find(['(', '<'])?;
-    let is_declaration = before.split_whitespace().all(is_qualifier);
-    is_declaration.then_some(&after[..name_end])
+    Ok(blocks.found.into_iter().filter_map(inner_lines).collect())
+}
+
+/// The body of the only function of a name.
+fn body(source: &str, name: &str) -> anyhow::Result<Range<usize>> {
+    let mut found = bodies(source, name)?;
+    ensure!(found.len() <= 1, "there are several functions `{name}`");
+    found.pop().with_context(|| format!("there is no function `{name}`"))
 }
 
 /// Replaces the body of a function, and keeps its indentation.
@@ -139,10 +115,11 @@ fn declared(code: &str) -> Option<&str> {
 /// # Errors
 /// When the file has no such function, or several.
 pub(crate) fn replace_body(source: &str, function: &str, body: &str) -> anyhow::Result<String> {
-    let found = self::function(source, function)?;
-    let indentation = " ".repeat(found.indentation + 4);
+    let old = self::body(source, function)?;
+    let before_brace = source[old.end..].split('}').next().unwrap_or_default();
+    let indentation = format!("{before_brace}    ");
 
-    let mut text = source[..found.body.start].to_owned();
+    let mut text = source[..old.start].to_owned();
     for line in body.trim_matches('\n').lines() {
         if !line.is_empty() {
             text.push_str(&indentation);
@@ -150,7 +127,7 @@ pub(crate) fn replace_body(source: &str, function: &str, body: &str) -> anyhow::
         text.push_str(line);
         text.push('\n');
     }
-    text.push_str(&source[found.body.end..]);
+    text.push_str(&source[old.end..]);
     Ok(text)
 }
 
@@ -269,7 +246,7 @@ impl Log {
 
     fn cut(piece: &str, number: u8, replacement: &str) -> Cut {
         Cut {
-            range: find(SOURCE, &bodies(SOURCE, "is_ready"), piece).unwrap(),
+            range: find(SOURCE, &bodies(SOURCE, "is_ready").unwrap(), piece).unwrap(),
             condition: format!("bug({number})"),
             replacement: replacement.to_owned(),
         }
@@ -277,16 +254,16 @@ impl Log {
 
     #[test]
     fn bodies_are_found_by_name() {
-        let [body] = &bodies(SOURCE, "is_ready")[..] else {
+        let [body] = &bodies(SOURCE, "is_ready").unwrap()[..] else {
             panic!("one function has this name");
         };
         let body = &SOURCE[body.clone()];
         assert!(body.starts_with("        if self.a {") && body.ends_with("self.b\n"));
-        let [other] = &bodies(SOURCE, "is_ready_soon")[..] else {
+        let [other] = &bodies(SOURCE, "is_ready_soon").unwrap()[..] else {
             panic!("a signature may have several lines");
         };
         assert_eq!(SOURCE[other.clone()].trim(), "self.a >= self.b");
-        assert!(bodies(SOURCE, "ready").is_empty());
+        assert!(bodies(SOURCE, "ready").unwrap().is_empty());
     }
 
     #[test]
@@ -304,11 +281,13 @@ fn outer() {
     inner();
 }
 ";
-        let found = functions(source);
-        let names: Vec<_> = found.iter().map(|function| function.name).collect();
-        assert_eq!(names, ["inner", "outer"]);
-        assert!(source[found[1].body.clone()].starts_with("    fn inner() {\n"));
-        assert!(source[found[1].body.clone()].ends_with("    inner();\n"));
+        let text_of = |name| body(source, name).ok().map(|body| &source[body]);
+        assert_eq!((text_of("end"), text_of("new")), (None, None));
+        assert_eq!(text_of("inner"), Some("        call();\n"));
+        assert_eq!(
+            text_of("outer"),
+            Some("    fn inner() {\n        call();\n    }\n    inner();\n")
+        );
     }
 
     #[test]
@@ -329,7 +308,7 @@ fn outer() {
         assert!(error("self.a >= self.b").contains("more than once"));
         assert!(error("self.c").contains("does not occur"));
         let lines = "return false; } self.a >= self.b";
-        let found = find(SOURCE, &bodies(SOURCE, "is_ready"), lines).unwrap();
+        let found = find(SOURCE, &bodies(SOURCE, "is_ready").unwrap(), lines).unwrap();
         assert!(SOURCE[found].contains("false;\n        }\n"));
     }
 
