@@ -21,6 +21,14 @@ import gallery
 # A known failure violates only what the system does not promise.
 PASSING = ("pass", "known_failure")
 
+# The programs for the benchmarks of findings, each with its flags.
+FINDINGS = HERE / "findings"
+PROGRAMS = {
+    "raft": ["--bin", "./raft.py", "-w", "lin-kv"],
+    "backup": ["--bin", "./backup.py", "-w", "lin-kv"],
+    "server": ["--system", "./server.toml"],
+}
+
 # Several bugs may need the same release.
 INSTALLING = threading.Lock()
 
@@ -45,10 +53,34 @@ class Build:
 
     def wait(self, process):
         """The report of `start`, and the CPU-seconds of all its processes."""
-        _, status, usage = os.wait4(process.pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
-        report = json.loads((self.dir.parent / "report.json").read_text())
-        return report, usage.ru_utime + usage.ru_stime
+        _, seconds = wait(process)
+        return json.loads((self.dir.parent / "report.json").read_text()), seconds
+
+
+def wait(process: subprocess.Popen[bytes]) -> tuple[int, float]:
+    """The exit code of a process, and the CPU-seconds of all its descendants."""
+    _, status, usage = os.wait4(process.pid, 0)
+    process.returncode = os.waitstatus_to_exitcode(status)
+    return process.returncode, usage.ru_utime + usage.ru_stime
+
+
+def plant(name: str, edits: list[dict[str, str]], directory: Path) -> None:
+    """Applies the edits of a bug to a copy of its program."""
+    for edit in edits:
+        path = directory / edit["file"]
+        text = path.read_text()
+        if text.count(edit["old"]) != 1:
+            sys.exit(f"{name}: {edit['file']} must have this once:\n{edit['old']}")
+        path.write_text(text.replace(edit["old"], edit["new"]))
+
+
+def plant_for_findings(name: str, edits: list[dict[str, str]], directory: Path) -> None:
+    """Writes all of `PROGRAMS` into a directory, with the edits of a bug."""
+    shared = ["examples/nodes/node.py", "course/solutions/raft/raft.py"]
+    own = [FINDINGS / "backup.py", *FINDINGS.glob("server.*")]
+    for file in [HERE.parents[2] / path for path in shared] + own:
+        shutil.copy(file, directory)
+    plant(name, edits, directory)
 
 
 @contextmanager
@@ -74,13 +106,7 @@ class PlantedBug:
     @contextmanager
     def build(self, is_fixed):
         with copy_of(HERE / self.program) as directory:
-            for edit in [] if is_fixed else self.edits:
-                path = directory / edit["file"]
-                text = path.read_text()
-                if text.count(edit["old"]) != 1:
-                    sys.exit(f"{self.name}: {edit['file']} must have this once:\n{edit['old']}")
-                path.write_text(text.replace(edit["old"], edit["new"]))
-
+            plant(self.name, [] if is_fixed else self.edits, directory)
             subprocess.run(self.table["build"], shell=True, cwd=directory, check=True)
             yield Build(directory, shlex.split(self.table["flags"]))
 

@@ -53,7 +53,7 @@ def soak(bug, build, seed, limit):
     def shows_bug():
         return bug.explains(failed_checks(tally()))
 
-    process = build.start("soak", f"--start={seed}", "--shrink=0", *bug.SOAK_FLAGS)
+    process = build.start("soak", f"--seed={seed}", "--shrink=0", *bug.SOAK_FLAGS)
     interrupt_at(limit, process, shows_bug)
     report, seconds = build.wait(process)
 

@@ -170,7 +170,7 @@ fn raft_survives_one_loss_and_is_not_blamed_for_two() {
 #[test]
 #[ignore = "long, needs virtual time"]
 fn summary_names_what_was_not_tested() {
-    let flags = "--start 1 --runs 1 --faults pause --set can_lose=0";
+    let flags = "--seed 1 --runs 1 --faults pause --set can_lose=0";
     let ended = site().line(&format!("soak {flags} {PRIMARY}"));
     for gap in ["not tested", "needs power_loss", "set can_lose", "soak longer"] {
         assert!(ended.text.contains(gap), "{gap}: {ended:?}");
@@ -180,15 +180,15 @@ fn summary_names_what_was_not_tested() {
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn short_soak_finds_a_store_without_replicas() {
-    site().line(&format!("soak --start 1 --runs 10 {PRIMARY}")).assert(1, &["for good"]);
+    site().line(&format!("soak --seed 1 --runs 10 {PRIMARY}")).assert(1, &["for good"]);
 }
 
 #[test]
 #[ignore = "long, needs virtual time"]
 fn optional_action_may_fail_only_beside_another_fault() {
     let site = Site::new();
-    let system = include_str!("../../benches/search/server.toml");
-    site.script("server.py", include_str!("../../benches/search/server.py"));
+    let system = include_str!("../../../search/benchmark/findings/server.toml");
+    site.script("server.py", include_str!("../../../search/benchmark/findings/server.py"));
     site.write("server.toml", &format!("{system}\n[actions.demote]\nrun = 'false'\nheal = 'true'"));
 
     let alone = "name = 'x'\nworkload = { duration = '3s', min_ok = 5 }\n\

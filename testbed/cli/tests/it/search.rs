@@ -1,5 +1,5 @@
 //! A soak finds planted bugs without a scenario, spares correct programs, and hears their own
-//! assertions. The programs and the bugs are those of `benches/search`.
+//! assertions. The programs and the bugs are those of `testbed/search/benchmark/findings`.
 
 use std::fs;
 use std::process::Command;
@@ -9,9 +9,9 @@ use crate::program::Site;
 const FILES: [(&str, &str); 5] = [
     ("node.py", include_str!("../../../../examples/nodes/node.py")),
     ("raft.py", include_str!("../../../../course/solutions/raft/raft.py")),
-    ("backup.py", include_str!("../../benches/search/backup.py")),
-    ("server.py", include_str!("../../benches/search/server.py")),
-    ("server.toml", include_str!("../../benches/search/server.toml")),
+    ("backup.py", include_str!("../../../search/benchmark/findings/backup.py")),
+    ("server.py", include_str!("../../../search/benchmark/findings/server.py")),
+    ("server.toml", include_str!("../../../search/benchmark/findings/server.toml")),
 ];
 
 const SERVER: &str = "--system server.toml";
@@ -32,8 +32,8 @@ fn edit(site: &Site, file: &str, old: &str, new: &str) {
 
 fn bugs() -> Vec<toml::Value> {
     let files = [
-        include_str!("../../benches/search/known.toml"),
-        include_str!("../../benches/search/blind.toml"),
+        include_str!("../../../search/benchmark/findings/known.toml"),
+        include_str!("../../../search/benchmark/findings/blind.toml"),
     ];
     let bugs = |file: &str| file.parse::<toml::Table>().unwrap()["bug"].as_array().cloned();
     files.into_iter().flat_map(bugs).flatten().collect()
@@ -54,7 +54,8 @@ fn apply(site: &Site, patch: &toml::Value) {
 }
 
 fn change_harmlessly(site: &Site) {
-    let file: toml::Table = include_str!("../../benches/search/harmless.toml").parse().unwrap();
+    let file: toml::Table =
+        include_str!("../../../search/benchmark/findings/harmless.toml").parse().unwrap();
     for change in file["change"].as_array().unwrap() {
         apply(site, change);
     }
@@ -71,7 +72,7 @@ fn shrunk_faults(site: &Site, scenario: &str, flags: &str) -> Vec<toml::Value> {
 
 /// Soaks until the first failure, and replays it with the printed command.
 fn finds(site: &Site, flags: &str, parts: &[&str]) {
-    let found = site.line(&format!("soak --start 1 --runs 300 --jobs 1 --fail-fast {flags}"));
+    let found = site.line(&format!("soak --seed 1 --runs 300 --jobs 1 --fail-fast {flags}"));
     found.assert(1, parts);
 
     let replay = found.text.lines().rfind(|line| line.contains("replay: ")).expect(&found.text);
@@ -168,9 +169,9 @@ fn finds_the_bugs_of_raft() {
 #[ignore = "long, needs virtual time"]
 fn correct_programs_pass_and_the_summary_says_what_was_tested() {
     let parts = ["virtual time", "at a system call", "crash points"];
-    site().line(&format!("soak --start 1 --runs 4 {SERVER}")).assert(0, &parts);
+    site().line(&format!("soak --seed 1 --runs 4 {SERVER}")).assert(0, &parts);
 
-    let ended = site().line("soak --start 1 --runs 7 --bin ./backup.py -w lin-kv");
+    let ended = site().line("soak --seed 1 --runs 7 --bin ./backup.py -w lin-kv");
     ended.assert(0, &parts);
     assert!(!ended.text.contains(" 0 changes"), "{ended:?}");
 
@@ -242,14 +243,14 @@ fn redis_with_action(command: &str) -> Site {
 #[test]
 #[ignore = "long, needs servers"]
 fn failure_in_the_survey_counts() {
-    assert_survey_fails_the_soak("--start 1");
+    assert_survey_fails_the_soak("--seed 1");
 }
 
 #[test]
 #[ignore = "nightly, needs servers"]
 fn failure_in_the_survey_counts_beside_other_seeds_and_crash_points() {
-    assert_survey_fails_the_soak("--start 2");
-    assert_survey_fails_the_soak("--start 3 --crash-points --faults kill,tidy");
+    assert_survey_fails_the_soak("--seed 2");
+    assert_survey_fails_the_soak("--seed 3 --crash-points --faults kill,tidy");
 }
 
 fn assert_survey_fails_the_soak(flags: &str) {
@@ -266,7 +267,7 @@ fn assert_survey_fails_the_soak(flags: &str) {
 #[ignore = "long, needs servers"]
 fn soak_survives_an_update_of_our_program() {
     let script = "cp bin/splitbrain old; cp old new
-                  ./old soak no-faults -s mine.toml --start 1 --runs 2 --jobs 1 &
+                  ./old soak no-faults -s mine.toml --seed 1 --runs 2 --jobs 1 &
                   while [ ! -d runs/soak ] && kill -0 $!; do sleep 0.01; done
                   mv new old; wait $!";
     redis_with_action("true").shell(script).assert(0, &[]);
@@ -306,7 +307,7 @@ fn heal_waits_for_a_system_that_recovers_late() {
 #[ignore = "long, needs servers"]
 fn action_that_never_works_makes_a_soak_inconclusive() {
     redis_with_action("sleep 1; exit 75")
-        .line("soak random -s mine.toml --start 1 --runs 10")
+        .line("soak random -s mine.toml --seed 1 --runs 10")
         .assert(3, &["the action tidy has never worked", "tidy, whose command has failed"]);
 }
 
@@ -317,14 +318,14 @@ fn slow_launcher_is_named_with_its_remedy() {
     site.shell("mkdir shims").assert(0, &[]);
     site.script("shims/python3", "#!/bin/sh\nexec /usr/bin/python3 \"$@\"\n");
 
-    let soak = "bin/splitbrain soak x.toml --start 1 --runs 1 --bin ./journal.py -- none";
+    let soak = "bin/splitbrain soak x.toml --seed 1 --runs 1 --bin ./journal.py -- none";
     site.shell(&format!("PATH=$PWD/shims:$PATH {soak}")).assert(0, &["python3 is a shim"]);
 }
 
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn seeds_that_would_only_fail_again_are_skipped() {
-    let soak = "soak random --start 1 --runs 25 --jobs 1 --shrink 0 --faults power_loss,pause,kill";
+    let soak = "soak random --seed 1 --runs 25 --jobs 1 --shrink 0 --faults power_loss,pause,kill";
     let ended =
         journal().line(&format!("{soak} -w set --set nodes=1 --bin ./journal.py -- no-sync"));
     assert!(ended.after("skipped").contains("power_loss"), "{ended:?}");
@@ -343,7 +344,7 @@ fn journal() -> Site {
 #[ignore = "nightly, needs virtual time"]
 fn every_crash_point_is_reached() {
     let site = journal();
-    let ended = site.line("soak x.toml --crash-points --start 1 --bin ./journal.py -- none");
+    let ended = site.line("soak x.toml --crash-points --seed 1 --bin ./journal.py -- none");
     let (tried, all) = ended.after("crash points").trim().split_once(" of ").unwrap();
     assert!(all.starts_with(&format!("{tried},")), "{ended:?}");
     ended.assert(0, &[]);
@@ -367,7 +368,7 @@ fn assertions_of_the_real_sdk_survive_a_power_loss() {
     edit(&site, "journal.py", "elements = recover()\n", asserts);
     edit(&site, "x.toml", "min_ok = 0", "min_ok = 0\n[[fault]]\nat = '990ms'\npower_loss = 'all'");
 
-    for command in ["run x.toml --seed 1", "soak x.toml --start 1 --runs 1"] {
+    for command in ["run x.toml --seed 1", "soak x.toml --seed 1 --runs 1"] {
         let passed = site.line(&format!("{command} --bin ./journal.py -- none"));
         passed.assert(0, &["never happened: \"has much\""]);
         assert!(!passed.text.contains("starts"), "{passed:?}");
@@ -400,11 +401,11 @@ fn soak_without_a_fault_is_inconclusive_and_so_is_its_merge() {
     edit(&site, "x.toml", "min_ok = 0", &format!("min_ok = 0\n{fault}"));
 
     let soak =
-        |flags| site.line(&format!("soak x.toml --start 1 {flags} --bin ./journal.py -- none"));
+        |flags| site.line(&format!("soak x.toml --seed 1 {flags} --bin ./journal.py -- none"));
     soak("--runs 1").assert(3, &[]);
     soak("--runs 9 --resume").explains(3, &["10 runs"]);
-    site.line("merge runs/soak --out all").assert(3, &["in 10 runs"]);
-    site.line("merge all").explains(3, &["kill"]);
+    site.line("check runs/soak --out all").assert(3, &["in 10 runs"]);
+    site.line("check all").explains(3, &["kill"]);
 }
 
 /// Regression: only the logs at the end of a run were searched.

@@ -7,14 +7,14 @@ import sys
 import tomllib
 from pathlib import Path
 
-from planted import HERE, PROGRAMS, plant, wait
+from bugs import FINDINGS, PROGRAMS, plant_for_findings, wait
 
 SEEDS_MAX = 100
-STEPS = tomllib.loads((HERE / "steps.toml").read_text())
+STEPS = tomllib.loads((FINDINGS / "steps.toml").read_text())
 BUGS = {
     bug["name"]: bug
     for file in ["known.toml", "blind.toml"]
-    for bug in tomllib.loads((HERE / file).read_text())["bug"]
+    for bug in tomllib.loads((FINDINGS / file).read_text())["bug"]
 }
 
 
@@ -26,7 +26,7 @@ def failing_scenario(flags, program, directory):
             if any(guarantee["verdict"] == "violated" for guarantee in guarantees):
                 return verdict.with_name("scenario.toml")
 
-        command = [flags.splitbrain, "run", "random", *program, f"--seeds={seed}..{seed + 3}"]
+        command = [flags.splitbrain, "run", "random", *program, f"--seed={seed}", "--runs=4"]
         if subprocess.run(command, cwd=directory, stdout=subprocess.DEVNULL).returncode == 2:
             sys.exit(2)
     sys.exit(f"{directory.name} has not shown; try another --seed")
@@ -37,7 +37,7 @@ def measure(flags, more, name):
     program = PROGRAMS[bug["program"]]
     directory = (flags.out / name).resolve()
     directory.mkdir(parents=True, exist_ok=True)
-    plant({**bug, "edits": bug["edits"] + STEPS[name]}, directory)
+    plant_for_findings(name, bug["edits"] + STEPS[name], directory)
 
     scenario = failing_scenario(flags, program, directory)
     command = [flags.splitbrain, "replay", scenario, *program, "--bisect", *more]

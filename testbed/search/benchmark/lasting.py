@@ -10,9 +10,9 @@ import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from planted import HERE, PROGRAMS, plant, wait
+from bugs import FINDINGS, PROGRAMS, plant_for_findings, wait
 
-CHANGES = tomllib.loads((HERE / "harmless.toml").read_text())["change"]
+CHANGES = tomllib.loads((FINDINGS / "harmless.toml").read_text())["change"]
 CPU_SECONDS_MAX = 60
 VERDICTS = {0: "passes", 1: "fails", 2: "error", 3: "inconclusive"}
 
@@ -27,7 +27,7 @@ def splitbrain(flags, directory, *arguments):
 def find(flags, bug, directory):
     """Returns whether there is a failing `scenario.toml`. One from an earlier call is kept."""
     if not (directory / "scenario.toml").exists():
-        soak = ["soak", f"--start={flags.seed}", f"--for={flags.limit}s", "--jobs=1", "--fail-fast"]
+        soak = ["soak", f"--seed={flags.seed}", f"--for={flags.limit}s", "--jobs=1", "--fail-fast"]
         splitbrain(flags, directory, *soak, "--shrink=0", *PROGRAMS[bug["program"]])
         for path in directory.glob("runs/soak/found/*/scenario.toml"):
             shutil.copy(path, directory)
@@ -38,7 +38,7 @@ def measure(flags, bug):
     """Prints the row of a bug. Returns the time to shrink it, and the results of its tests."""
     directory = flags.out / bug["name"]
     directory.mkdir(parents=True, exist_ok=True)
-    plant(bug, directory)
+    plant_for_findings(bug["name"], bug["edits"], directory)
     if not find(flags, bug, directory):
         print(f"| {bug['name']} | not found |", flush=True)
         return None
@@ -50,7 +50,7 @@ def measure(flags, bug):
         return None
 
     def test(edits):
-        plant({**bug, "edits": edits}, directory)
+        plant_for_findings(bug["name"], edits, directory)
         return splitbrain(flags, directory, "run", "finding", "--jobs=1")
 
     changed = [test(bug["edits"] + change["edits"]) for change in CHANGES]
@@ -76,7 +76,7 @@ def main():
 
     bugs = []
     for file in ["known.toml", "blind.toml"]:
-        bugs += tomllib.loads((HERE / file).read_text())["bug"]
+        bugs += tomllib.loads((FINDINGS / file).read_text())["bug"]
     if flags.bugs:
         bugs = [bug for bug in bugs if {bug["name"], bug["program"]} & set(flags.bugs)]
 
