@@ -12,6 +12,7 @@
 mod support {
     pub(crate) mod distance;
     pub(crate) mod ports;
+    pub(crate) mod process;
     pub(crate) mod served;
     pub(crate) mod streams;
     pub(crate) mod watched;

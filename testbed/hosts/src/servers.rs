@@ -1,4 +1,4 @@
-//! Servers for other tests and for benchmarks: the cluster of a system file, without a scenario.
+//! Servers for benchmarks: the cluster of a system file, without a scenario.
 //!
 //! The nodes have loopback addresses of their own, so several clusters can run side by side with
 //! the usual ports. This needs no namespace, and has no faults of the network. The servers end when
@@ -27,7 +27,6 @@ use crate::cluster::phases;
 use crate::cluster::probe::{Prober, Setup};
 use crate::error::Error;
 use crate::host::layout::Layout;
-pub use crate::host::process::{ProcessGroup, Signal};
 use crate::host::sandbox::Sandbox;
 use crate::host::{Hosts, data};
 use crate::real::processes::Processes;
@@ -100,22 +99,11 @@ impl Servers {
         self.layout.data(Node(node))
     }
 
-    /// The log of a node that has one process.
-    #[must_use]
-    pub fn log(&self, node: u64) -> PathBuf {
-        self.layout.log(Node(node), None)
-    }
-
     /// Id of the first process of a node, unless it was killed. That is a shell, unless the command
     /// begins with `exec`.
     #[must_use]
     pub fn process_id(&self, node: u64) -> Option<u32> {
         self.processes.id(Node(node))
-    }
-
-    /// Sends a signal to the processes of a node.
-    pub fn signal(&self, node: u64, signal: Signal) {
-        self.processes.signal(Node(node), signal).expect("a signal to a process has no error");
     }
 
     /// Kills a node, and waits for it to exit.
@@ -129,14 +117,6 @@ impl Servers {
     /// If no process can be started.
     pub fn restart(&self, node: u64) -> Result<(), Error> {
         self.processes.start(Node(node))
-    }
-
-    /// Copies the data of a node into a directory.
-    ///
-    /// # Errors
-    /// If a file cannot be copied.
-    pub fn back_up(&self, node: u64, to: &Path) -> Result<(), Error> {
-        data::copy(&self.data(node), to)
     }
 
     /// Kills a node, and replaces its data by a backup, or by nothing.

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Output, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +14,7 @@ use kv::error::{ClientError, Outcome};
 use kv_core::Condition;
 use serde_json::Value;
 
+use crate::support::ports::free_ports;
 use crate::support::served::{Served, kv, refusal};
 
 /// A running `kv cluster` with HTTP.
@@ -25,14 +25,7 @@ struct Cluster {
 
 impl Cluster {
     fn start(shards: u16) -> Self {
-        // Below the ports that the kernel assigns.
-        static NEXT: AtomicU16 = AtomicU16::new(21_000);
-        let is_free = |first: &u16| {
-            (*first..first + 20).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        };
-        let port =
-            std::iter::repeat_with(|| NEXT.fetch_add(20, Ordering::Relaxed)).find(is_free).unwrap();
-
+        let port = free_ports(20).start;
         let flags = format!("cluster --shards {shards} --base-port {port} --http {}", port + 10);
         let process = Served::run(kv().args(flags.split(' ')));
         assert!(process.says().contains("the cluster is up"));

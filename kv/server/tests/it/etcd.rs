@@ -3,12 +3,10 @@
 //! Method: the conformance suite, then one fault or limit in each test. Each starts its own
 //! servers.
 
-use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hosts::servers::{ProcessGroup, Servers, Signal};
 use kv::coordination::kind::ServiceConfig;
 use kv::coordination::{
     Change, Coordination, CoordinationError, CreateMode, Session, SessionEvent,
@@ -18,20 +16,33 @@ use kv_etcd::Etcd;
 
 use crate::support::eventually;
 use crate::support::ports::{free_address, free_addresses};
+use crate::support::process::ProcessGroup;
 use crate::support::served::{Served, kv, refusal};
+use crate::support::service::{Service, memory};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts members, and returns their addresses, too. They keep their data in memory: on a busy
-/// disk, one sync can take longer than a session.
-pub(crate) fn start(members: u64) -> (Servers, Vec<String>) {
-    let memory = Some(Path::new("/dev/shm")).filter(|dir| dir.is_dir());
-    let settings = [("nodes", &*members.to_string())];
-    let servers = std::thread::scope(|scope| {
-        scope.spawn(|| Servers::start("etcd", &settings, memory).unwrap()).join().unwrap()
-    });
-    let addresses = (1..=members).map(|member| format!("{}:2379", servers.ip(member))).collect();
+/// Starts members, and returns their addresses, too.
+pub(crate) fn start(members: u16) -> (Vec<Service>, Vec<String>) {
+    let addresses = free_addresses(members);
+    let peers = free_addresses(members);
+    let cluster =
+        Vec::from_iter(peers.iter().map(|peer| format!("{peer}=http://{peer}"))).join(",");
+
+    let mut servers = Vec::new();
+    for (address, peer) in addresses.iter().zip(&peers) {
+        let command_line = format!(
+            "etcd --name {peer} --data-dir data --logger zap --initial-cluster {cluster} \
+             --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
+             --listen-client-urls http://{address} --advertise-client-urls http://{address}"
+        );
+        servers.push_mut(Service::new(memory(), &command_line)).run();
+    }
+
+    for (server, address) in servers.iter_mut().zip(&addresses) {
+        server.wait_until(|| etcdctl(address, "get started").is_ok());
+    }
     (servers, addresses)
 }
 
@@ -87,7 +98,7 @@ fn a_session_and_its_watches_outlive_its_member() {
         session.multi(vec![create("own", CreateMode::Ephemeral)]).await.unwrap();
         assert_eq!(session.read("news").await, Ok(None));
 
-        servers.signal(1, Signal::SIGSTOP);
+        servers[0].pause();
         eventually(async || etcdctl(&addresses[1], "put /test/news yes").is_ok()).await;
         assert_eq!(next(&*session).await, SessionEvent::Disconnected);
         assert_eq!(next(&*session).await, SessionEvent::Connected);
@@ -95,7 +106,7 @@ fn a_session_and_its_watches_outlive_its_member() {
 
         let own = session.read("own").await.unwrap().unwrap();
         assert_eq!(own.owner, Some(session.id()));
-        servers.signal(1, Signal::SIGCONT);
+        servers[0].go_on();
     });
 }
 
@@ -148,8 +159,7 @@ impl Secured {
              --initial-cluster default=http://{peer} {flags}"
         );
         let mut etcd = Command::new("etcd");
-        let _process =
-            ProcessGroup::spawn(etcd.args(line.split_whitespace()).current_dir(&dir)).unwrap();
+        let _process = ProcessGroup::spawn(etcd.args(line.split_whitespace()).current_dir(&dir));
 
         let secured = Self { _process, address, dir };
         secured.etcdctl("--dial-timeout 30s --command-timeout 30s get started");

@@ -39,8 +39,8 @@ fn a_cluster_over_etcd_outlives_its_writers_and_their_records() {
 #[ignore = "long, needs servers"]
 fn a_hand_over_is_refused_while_the_service_is_down() {
     let (servers, addresses) = etcd::start(1);
-    let cluster = Cluster::over(servers, format!("etcd://{}/test", addresses[0]), "2s", 12);
-    cluster.service.kill(1);
+    let mut cluster = Cluster::over(servers, format!("etcd://{}/test", addresses[0]), "2s", 12);
+    cluster.service[0].kill();
 
     let hand_over = ["admin", "hand-over", "--node", cluster.address(0)];
     let refused = kv().args(hand_over).output().unwrap();

@@ -11,10 +11,9 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Output};
 use std::time::{Duration, Instant};
 
-use hosts::servers::{ProcessGroup, Signal};
-
 use crate::disk_full::in_namespace;
 use crate::support::ports::free_address;
+use crate::support::process::{ProcessGroup, Signal};
 use crate::support::served::{Served, kv, refusal};
 
 fn set(address: &str, value: &str) -> Output {
@@ -181,5 +180,5 @@ fn start_with_output(data: &Path, address: &str, output: OwnedFd) -> ProcessGrou
     let mut command = kv();
     command.args(["serve", "--listen", address, "--data"]).arg(data);
     command.stdout(output.try_clone().unwrap()).stderr(output);
-    ProcessGroup::spawn(&mut command).unwrap()
+    ProcessGroup::spawn(&mut command)
 }

@@ -7,7 +7,7 @@ use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-pub use nix::sys::signal::Signal;
+pub(crate) use nix::sys::signal::Signal;
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
@@ -18,7 +18,7 @@ const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running process in its own process group, so that Ctrl-C in the terminal does not reach it.
 #[derive(Debug)]
-pub struct ProcessGroup {
+pub(crate) struct ProcessGroup {
     child: Child,
     _guard: Guard,
 }
@@ -93,7 +93,7 @@ impl ProcessGroup {
     ///
     /// # Errors
     /// If the program cannot be started.
-    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+    pub(crate) fn spawn(command: &mut Command) -> io::Result<Self> {
         let mut child = command.process_group(0).spawn()?;
         match Guard::new(&format!("kill -KILL -{}", child.id())) {
             Ok(guard) => Ok(Self { child, _guard: guard }),
@@ -106,13 +106,13 @@ impl ProcessGroup {
     }
 
     /// The process itself, for its id and its pipes.
-    pub fn child(&mut self) -> &mut Child {
+    pub(crate) fn child(&mut self) -> &mut Child {
         &mut self.child
     }
 
     /// Id of the process.
     #[must_use]
-    pub fn id(&self) -> u32 {
+    pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
@@ -122,17 +122,17 @@ impl ProcessGroup {
     }
 
     /// Sends a signal to the process and its descendants.
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         let _ = killpg(self.group(), signal); // They may have ended.
     }
 
     /// The exit status, if the process has exited.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
     /// Whether the process or one of its descendants is still running.
-    pub fn is_alive(&mut self) -> bool {
+    pub(crate) fn is_alive(&mut self) -> bool {
         self.ended().is_none()
             || (killpg(self.group(), None).is_ok() && !strays::has_ended(self.group()))
     }

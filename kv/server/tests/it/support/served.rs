@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use hosts::servers::{ProcessGroup, Signal};
+use super::process::{ProcessGroup, Signal};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,7 +32,7 @@ impl Served {
     pub(crate) fn run(command: &mut Command) -> Self {
         command.stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = ProcessGroup::spawn(command).unwrap();
+        let mut process = ProcessGroup::spawn(command);
 
         let stdout = BufReader::new(process.child().stdout.take().unwrap());
         let (tell, says) = mpsc::channel();

@@ -1,25 +1,28 @@
-//! Real ZooKeeper servers, from the test bed's system file. A server can be paused, killed and
-//! restarted. It stops when its handle is dropped, also after a panic.
+//! Real ZooKeeper servers. A server can be paused, killed and restarted.
 
+use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
-use std::sync::Arc;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use hosts::servers::{Servers, Signal};
+use super::ports::free_addresses;
+use super::service::{Service, memory};
 
 /// Short, so that short session timeouts are granted: the minimum is two ticks.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);
-const PORT: &str = "12181";
-/// Number of lines of the server's log that a failed test prints.
-const LOG_LINES: usize = 20;
+
+/// Debian's server, on a JVM that starts quickly.
+const COMMAND: &str = "java -Xmx256m -XX:+UseSerialGC -XX:-UsePerfData -XX:TieredStopAtLevel=1 \
+                       -cp /usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar \
+                       org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg";
 
 /// Server, which may be down.
 pub(crate) struct Server {
-    servers: Arc<Servers>,
-    node: u64,
+    service: Service,
+    address: String,
 }
 
 impl Server {
@@ -34,7 +37,9 @@ impl Server {
 
     /// Starts a server that keeps its data below `parent`, or below `TMPDIR`.
     pub(crate) fn start_in(parent: Option<&Path>, tick: Duration) -> Self {
-        Self { servers: start("1", parent, tick, "50"), node: 1 }
+        let mut server = Self::new(parent, 1, &format!("tickTime={}", tick.as_millis()));
+        server.wait();
+        server
     }
 
     /// Starts an ensemble of three servers, and waits until they reply.
@@ -46,82 +51,103 @@ impl Server {
     pub(crate) fn ensemble_with_sync_limit(ticks: &str) -> [Self; 3] {
         // On a busy machine, servers need some time to start and to elect a leader. A session must
         // survive that time.
-        let servers = start("3", memory(), TICK * 5, ticks);
-        [1, 2, 3].map(|node| Self { servers: servers.clone(), node })
+        let tick = TICK * 5;
+        let mut settings =
+            format!("tickTime={}\ninitLimit=20\nsyncLimit={ticks}", tick.as_millis());
+        for id in 1..=3 {
+            let [quorum, election] = free_addresses(2).try_into().unwrap();
+            settings += &format!("\nserver.{id}={quorum}:{}", port_of(&election));
+        }
+
+        let mut servers = [1, 2, 3].map(|id| Self::new(memory(), id, &settings));
+        servers.iter_mut().for_each(Self::wait);
+        servers
+    }
+
+    fn new(parent: Option<&Path>, id: u8, settings: &str) -> Self {
+        let mut service = Service::new(parent, COMMAND);
+        let address = free_addresses(1).remove(0);
+        let config = format!(
+            "dataDir=./data\nclientPortAddress=127.0.0.1\nclientPort={}\nmaxClientCnxns=0\n\
+             admin.enableServer=false\n4lw.commands.whitelist=srvr\n{settings}\n",
+            port_of(&address)
+        );
+        fs::write(service.dir().join("zoo.cfg"), config).unwrap();
+        fs::create_dir(service.dir().join("data")).unwrap();
+        fs::write(service.dir().join("data/myid"), id.to_string()).unwrap();
+
+        service.run();
+        Self { service, address }
     }
 
     /// Starts the process without waiting for it.
     pub(crate) fn run(&mut self) {
-        self.servers.restart(self.node).unwrap();
+        self.service.run();
     }
 
-    /// Waits until all servers of the ensemble reply.
+    /// Waits until the server replies. In an ensemble, that needs a leader.
     pub(crate) fn wait(&mut self) {
-        self.servers.wait().unwrap();
+        self.service.wait_until(|| status(&self.address).is_ok_and(|text| text.contains("Mode:")));
     }
 
     pub(crate) fn address(&self) -> String {
-        format!("{}:{PORT}", self.servers.ip(self.node))
+        self.address.clone()
     }
 
     pub(crate) fn is_leader(&self) -> bool {
-        let mut connection = TcpStream::connect(self.address()).unwrap();
-        connection.write_all(b"srvr").unwrap();
-        std::io::read_to_string(connection).unwrap().contains("Mode: leader")
+        status(&self.address).unwrap().contains("Mode: leader")
     }
 
     /// Sends SIGKILL. Every change for which the server has replied is in its directory.
     pub(crate) fn kill(&mut self) {
-        self.servers.kill(self.node);
+        self.service.kill();
     }
 
     /// Copies the data of the server.
     pub(crate) fn back_up(&self) -> tempfile::TempDir {
         let backup = tempfile::tempdir().unwrap();
-        self.servers.back_up(self.node, backup.path()).unwrap();
+        copy_into(&self.service.dir().join("data/version-2"), backup.path());
         backup
     }
 
     /// Kills the server, and starts it again with the data of a backup, or with none.
     pub(crate) fn lose_data(&mut self, backup: Option<&Path>) {
-        self.servers.replace_data(self.node, backup).unwrap();
+        self.kill();
+        let data = self.service.dir().join("data");
+        fs::remove_dir_all(data.join("version-2")).unwrap();
+        if let Some(backup) = backup {
+            copy_into(&backup.join("version-2"), &data);
+        }
+
         self.run();
         self.wait();
     }
 
     /// Sends SIGSTOP. The server keeps its connections, and does nothing.
     pub(crate) fn pause(&self) {
-        self.servers.signal(self.node, Signal::SIGSTOP);
+        self.service.pause();
     }
 
     /// Sends SIGCONT.
     pub(crate) fn go_on(&self) {
-        self.servers.signal(self.node, Signal::SIGCONT);
+        self.service.go_on();
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = std::fs::read_to_string(self.servers.log(self.node)).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            let end = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
-            eprintln!("end of the log of ZooKeeper at {}:\n{end}", self.address());
-        }
-    }
+fn port_of(address: &str) -> &str {
+    address.rsplit_once(':').unwrap().1
 }
 
-fn start(nodes: &str, parent: Option<&Path>, tick: Duration, sync_ticks: &str) -> Arc<Servers> {
-    let tick = tick.as_millis().to_string();
-    let settings =
-        [("nodes", nodes), ("port", PORT), ("tick_ms", &tick), ("sync_ticks", sync_ticks)];
-    Arc::new(Servers::start("zookeeper", &settings, parent).unwrap())
+/// The reply to the command `srvr`.
+fn status(address: &str) -> std::io::Result<String> {
+    let mut connection = TcpStream::connect(address)?;
+    connection.set_read_timeout(Some(Duration::from_secs(5)))?;
+    connection.write_all(b"srvr")?;
+    std::io::read_to_string(connection)
 }
 
-/// A directory in memory, if the system has one. On a busy disk, one sync can take longer than the
-/// session timeout of a test.
-fn memory() -> Option<&'static Path> {
-    Some(Path::new("/dev/shm")).filter(|dir| dir.is_dir())
+fn copy_into(dir: &Path, parent: &Path) {
+    assert!(Command::new("cp").arg("-r").args([dir, parent]).status().unwrap().success());
 }
 
 /// Connect string with the addresses of all servers.
