@@ -10,16 +10,12 @@
 # Without a registry, set these to local images.
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 ARG BUILD_IMAGE=rust:1.100-bookworm
+ARG ROCKSDB_IMAGE=mambaorg/micromamba:2
 
 # The runtime environment of `kv`.
 FROM ${RUNTIME_IMAGE} AS base
-# An offline image already has the library, and cannot reach a mirror.
+ENV LD_LIBRARY_PATH=/usr/local/lib/rocksdb
 RUN set -eu; \
-    if ! ldconfig -p | grep -q librocksdb.so.7.8; then \
-        apt-get update; \
-        apt-get install -y --no-install-recommends librocksdb7.8; \
-        rm -rf /var/lib/apt/lists/*; \
-    fi; \
     groupadd --gid 10001 kv; \
     useradd --uid 10001 --gid kv --no-create-home --home-dir /data --shell /usr/sbin/nologin kv; \
     install -d -o kv -g kv /data
@@ -33,10 +29,12 @@ STOPSIGNAL SIGTERM
 ENTRYPOINT ["kv"]
 CMD ["--help"]
 
-# `kv` as built on the host. The directory is empty unless this stage is the target.
+# `kv` as built on the host, with its RocksDB. The directories are empty unless this stage is the
+# target.
 FROM base AS prebuilt
 ARG PREBUILT=docker/bin/
 COPY ${PREBUILT} /usr/local/bin/
+COPY docker/lib/ /usr/local/lib/rocksdb/
 
 # Each program is built in two steps. The first compiles /stubs, which is the workspace with nothing
 # in its Rust files, and removes the stubs' own artifacts. That leaves the dependencies in a layer
@@ -52,15 +50,25 @@ RUN set -eu; \
     find . -name '*.rs' | while read -r file; do echo 'fn main() {}' > "$file"; done; \
     rm -r /source/docs
 
+# The RocksDB of conda-forge, since the copy in the crate takes a quarter of an hour to compile. An
+# offline image already has it. /runtime gets the libraries that it loads.
+FROM ${ROCKSDB_IMAGE} AS rocksdb
+USER root
+RUN set -eu; \
+    [ -d /opt/rocksdb ] || \
+        micromamba create --yes --prefix /opt/rocksdb --channel conda-forge 'rocksdb=11.8.*=*default'; \
+    mkdir /runtime; \
+    library=/opt/rocksdb/lib/librocksdb.so.11; \
+    cp -L $library $(ldd $library | grep -o '/opt/rocksdb/[^ ]*') /runtime
+
 FROM ${BUILD_IMAGE} AS build-kv
 WORKDIR /source
 RUN set -eu; \
     apt-get update; \
-    apt-get install -y --no-install-recommends clang g++ libclang-dev librocksdb-dev; \
+    apt-get install -y --no-install-recommends clang g++ libclang-dev; \
     rm -rf /var/lib/apt/lists/*
-# Debian's RocksDB: the copy in the crate takes a quarter of an hour to compile (kv/Cargo.toml).
-# The linker finds the library in the directory of the architecture by itself.
-ENV ROCKSDB_LIB_DIR=/usr/lib ROCKSDB_INCLUDE_DIR=/usr/include
+COPY --from=rocksdb /opt/rocksdb /opt/rocksdb
+ENV ROCKSDB_LIB_DIR=/opt/rocksdb/lib ROCKSDB_INCLUDE_DIR=/opt/rocksdb/include
 COPY --from=source /stubs .
 RUN set -eu; \
     cargo build --locked --profile dist -p kv-server --features jemalloc,rocksdb; \
@@ -72,6 +80,7 @@ RUN set -eu; \
     strip -o /kv target/dist/kv
 
 FROM base AS kv
+COPY --from=rocksdb /runtime/ /usr/local/lib/rocksdb/
 COPY --from=build-kv /kv /usr/local/bin/kv
 
 FROM ${BUILD_IMAGE} AS build-sim

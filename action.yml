@@ -22,7 +22,9 @@ inputs:
     description: Whether the action may use sudo to allow user namespaces and ptrace.
     default: "true"
   artifact:
-    description: Name of the artifact with the pages and findings. If it is empty, none is kept.
+    description: >-
+      Name of the artifact with the pages and findings. It gets a suffix if the workflow has used it
+      before, as in a matrix. If it is empty, none is kept.
     default: splitbrain
   upload-cores:
     description: Whether the artifact has the cores of crashes. They hold the programs' secrets.
@@ -61,11 +63,23 @@ runs:
         INPUT_COMMAND: ${{ inputs.command }}
         INPUT_ARTIFACT: ${{ inputs.artifact }}
     - name: Keep the pages
+      id: keep
+      continue-on-error: true
       if: always() && inputs.artifact != '' && steps.run.outputs.results != ''
-      uses: actions/upload-artifact@v4
+      uses: actions/upload-artifact@v7
       with:
         name: ${{ inputs.artifact }}
         # A core holds the environment of its process, and with it any secrets of the job.
+        path: |
+          ${{ steps.run.outputs.results }}
+          ${{ inputs.upload-cores != 'true' && format('!{0}/**/cores/**', steps.run.outputs.results) || '' }}
+        include-hidden-files: true
+    # A run of a workflow may use the name of an artifact only once.
+    - name: Keep the pages under another name
+      if: always() && steps.keep.outcome == 'failure'
+      uses: actions/upload-artifact@v7
+      with:
+        name: ${{ inputs.artifact }}-${{ steps.run.outputs.suffix }}
         path: |
           ${{ steps.run.outputs.results }}
           ${{ inputs.upload-cores != 'true' && format('!{0}/**/cores/**', steps.run.outputs.results) || '' }}

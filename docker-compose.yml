@@ -11,7 +11,7 @@
 #   - KV_ENGINE: the storage engine, fixed at the first start: redb, sled, rocksdb or memory
 #   - THIRD_SHARD: 1 adds three nodes, which form another shard
 #   - KV_IMAGE: the name of the image that is built
-#   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE: alternative images
+#   - ZOOKEEPER_IMAGE, RUNTIME_IMAGE, BUILD_IMAGE, ROCKSDB_IMAGE: alternative images
 #   - BUILD_TARGET: the Dockerfile stage to build
 
 x-node: &node
@@ -66,6 +66,7 @@ services:
       args:
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-debian:bookworm-slim}
         BUILD_IMAGE: ${BUILD_IMAGE:-rust:1.100-bookworm}
+        ROCKSDB_IMAGE: ${ROCKSDB_IMAGE:-mambaorg/micromamba:2}
     command: serve --config /etc/kv.toml --node-id 1 --listen 0.0.0.0:7001 --advertise n1:7001 --engine ${KV_ENGINE:-redb}
     ports:
       - "127.0.0.1:7001:7001"

@@ -150,7 +150,8 @@ summarize() {
     echo "### Splitbrain ${outcomes[code]:-was stopped} (exit code $code)"
     quote "$results/output.txt"
     if [[ -n ${INPUT_ARTIFACT:-} ]]; then
-        printf '%s\n\n' "The artifact \`$INPUT_ARTIFACT\` has the pages and the findings."
+        printf '%s\n\n' "The artifact \`$INPUT_ARTIFACT\` has the pages and the findings. If that name \
+was taken, they are in \`$INPUT_ARTIFACT-${results##*.}\`."
     fi
     echo "<details><summary>What works on this runner</summary>"
     quote "$results/doctor.txt"
@@ -166,6 +167,7 @@ step_run() {
     results=$(mktemp -d "$RUNNER_TEMP/splitbrain-results.XXXXXX")
     read_command "$results"
     echo "results=$results" >> "$GITHUB_OUTPUT" # First, so that a cancelled job keeps its pages.
+    echo "suffix=${results##*.}" >> "$GITHUB_OUTPUT"
 
     # Only the command knows which features it needs, so its exit code is the one that counts.
     splitbrain doctor | tee "$results/doctor.txt" || true

@@ -6,7 +6,8 @@
 #   zookeeper   the same with Java and ZooKeeper, in place of the image `zookeeper`
 #   etcd        the same with etcd, for compose.etcd.yml; only on request
 #   kv          the Dockerfile's stage `prebuilt`
-#   rust        base with this machine's Rust (the Dockerfile's BUILD_IMAGE); only on request
+#   rust        base with this machine's Rust and /opt/rocksdb (the Dockerfile's BUILD_IMAGE and
+#               ROCKSDB_IMAGE); only on request
 #
 # Their names begin with localhost/splitbrain/. The script also writes a .env file that points
 # Compose to them. Existing images are reused, except for kv, which is quick to rebuild. Requires
@@ -16,7 +17,7 @@ set -euo pipefail
 readonly SUITE=bookworm # As in the Dockerfile; library names and versions depend on it.
 readonly PREFIX=localhost/splitbrain
 readonly BASE=$PREFIX/base ZOOKEEPER=$PREFIX/zookeeper ETCD=$PREFIX/etcd KV=$PREFIX/kv RUST=$PREFIX/rust
-readonly BUILD='ROCKSDB_LIB_DIR=/usr/lib/x86_64-linux-gnu ROCKSDB_INCLUDE_DIR=/usr/include cargo build --release -p kv-server --features jemalloc,rocksdb'
+readonly BUILD='ROCKSDB_LIB_DIR=/opt/rocksdb/lib ROCKSDB_INCLUDE_DIR=/opt/rocksdb/include cargo build --release -p kv-server --features jemalloc,rocksdb'
 
 usage() {
     cat <<'END'
@@ -172,7 +173,7 @@ import() {
 
 make_base() {
     say "$BASE: bootstrapping Debian from $mirror"
-    bootstrap "$work/base" librocksdb7.8
+    bootstrap "$work/base" libgcc-s1
     import "$work/base" "$BASE"
     say "$BASE is ready"
 }
@@ -207,6 +208,7 @@ make_rust() {
     export_base "$root"
     add_packages "$root" ca-certificates gcc libc6-dev make
     cp -a "$(rustc --print sysroot)"/{bin,lib} "$root/usr/local/"
+    cp -a /opt/rocksdb "$root/opt/"
     # A mirror of crates.io may have a certificate that only this machine trusts.
     cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
     import "$root" "$RUST"
@@ -220,6 +222,13 @@ make_kv() {
         cp "$binary" docker/bin/kv
     fi
     chmod 755 docker/bin/kv
+    # Its RocksDB, if that is a shared library, with what that loads from the same directory.
+    local rocksdb
+    rocksdb=$(ldd "$binary" | grep -o '/[^ ]*/librocksdb\.so[^ ]*') || true
+    rm -f docker/lib/lib*
+    if [[ -n $rocksdb ]]; then
+        ldd "$rocksdb" | grep -o "${rocksdb%/*}/[^ ]*" | xargs cp -L -t docker/lib "$rocksdb"
+    fi
     # BuildKit would not find base images that exist only in the local engine.
     if ! DOCKER_BUILDKIT=0 docker build --target prebuilt --build-arg "RUNTIME_IMAGE=$BASE" --tag "$KV" . >"$log" 2>&1; then
         tail -n 5 "$log" >&2

@@ -2,7 +2,7 @@ name: CI
 
 on:
   push:
-    branches: ["**"] # For a tag, the release calls this workflow.
+    branches: [main] # Another branch has its pull request, and a tag has the release.
   pull_request:
   workflow_call:
 
@@ -22,14 +22,28 @@ jobs:
     container:
       image: buildpack-deps:bookworm
       options: --privileged --init --cgroupns host --volume /var/lib/docker
-    timeout-minutes: 60
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
         part: [lint, store, servers, crates, simulated, examples]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/setup
         with:
           cache: ${{ matrix.part }}
       - run: bash .ci/run --no-skip ${{ matrix.part }}
+
+  # Arm has no virtual time, so the tests that need it are skipped here, and named.
+  arm:
+    runs-on: ubuntu-24.04-arm
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --cgroupns host --volume /var/lib/docker
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: arm
+      - run: bash .ci/run

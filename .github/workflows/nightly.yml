@@ -16,7 +16,7 @@ jobs:
     container:
       image: buildpack-deps:bookworm
       options: --privileged --init --cgroupns host --volume /var/lib/docker
-    timeout-minutes: 75
+    timeout-minutes: 300 # The longest part takes 70 CPU-minutes on a slow machine, after a cold build.
     strategy:
       fail-fast: false
       matrix:
@@ -36,11 +36,8 @@ jobs:
           - coverage
           - labs
           - lint
-          - installed
-          - packages
-          - dockerfile
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The upgrade starts from the last release.
       - uses: ./.github/actions/setup
@@ -59,12 +56,16 @@ jobs:
         if: matrix.part == 'suites'
       - run: rustup component add llvm-tools
         if: matrix.part == 'coverage'
-      - run: pip install maturin uv
-        if: matrix.part == 'packages'
+      - name: Remember the passes
+        uses: actions/cache@v6
+        with:
+          path: target/passes
+          key: passes-${{ matrix.part }}-${{ github.run_id }}
+          restore-keys: passes-${{ matrix.part }}-
       - run: cargo xtask nightly ${{ matrix.part }}
       - name: Keep the failed runs
         if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: runs-${{ matrix.part }}
           path: runs

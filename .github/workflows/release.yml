@@ -14,13 +14,36 @@ jobs:
   nightly:
     uses: ./.github/workflows/nightly.yml
 
+  packaging:
+    name: ${{ matrix.part }}
+    runs-on: ubuntu-24.04
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init --cgroupns host --volume /var/lib/docker
+    timeout-minutes: 300 # `packages` takes 100 CPU-minutes on a slow machine.
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - installed
+          - packages
+          - dockerfile
+    steps:
+      - uses: actions/checkout@v7
+      - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.part }}
+      - run: bash .ci/install
+      - run: pip install maturin uv
+      - run: cargo xtask packaging ${{ matrix.part }}
+
   archive:
     runs-on: ubuntu-24.04
     # The programs then run with glibc 2.36 and later.
     container: rust:1.100-bookworm
-    timeout-minutes: 90
+    timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check that the tag is the version, and extract its notes
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -41,7 +64,7 @@ jobs:
       - run: cargo package --locked -p 'splitbrain*'
       - run: cargo xtask dist
       - run: cp target/notes.md target/archive
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: target/archive
@@ -50,8 +73,8 @@ jobs:
     needs: archive
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: target/archive
@@ -59,12 +82,12 @@ jobs:
       - run: .ci/try-packages
 
   publish:
-    needs: [ci, nightly, try]
+    needs: [ci, nightly, packaging, try]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md ./*.tar.gz* ./*.whl*
@@ -85,13 +108,13 @@ jobs:
       name: github-pages
       url: ${{ steps.deploy.outputs.page_url }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           cargo install --locked mdbook --version 0.5.2
           cargo xtask book --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME"
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: target/book
       - id: deploy
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5

@@ -1,4 +1,5 @@
-//! The files that a user names: how all our programs read them, and when they may replace one.
+//! The files that a user names: how all our programs read them, with their [`units`], and when
+//! they may replace one.
 //!
 //! **This crate is internal**, and any release may change its API. The public crates are
 //! `splitbrain` and `splitbrain-checker`.
@@ -10,6 +11,7 @@
 
 mod output;
 mod text;
+pub mod units;
 
 pub use self::output::{Draft, check_replaceable, check_writable, is_stream, replace};
 pub use self::text::{decode, decode_lossy, read_text};

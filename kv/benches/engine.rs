@@ -189,7 +189,7 @@ mod bare_rocksdb {
     fn open_with(path: &Path, cache_bytes: u64) -> DB {
         let mut blocks = BlockBasedOptions::default();
         let cache = Cache::new_lru_cache(cache_bytes as usize);
-        blocks.set_block_cache(&cache.expect("a cache"));
+        blocks.set_block_cache(&cache);
         let mut options = rocksdb::Options::default();
         options.create_if_missing(true);
         options.set_compression_type(rocksdb::DBCompressionType::None);

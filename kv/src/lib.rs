@@ -48,7 +48,6 @@
 //! | `operator.rs`, `stored_records.rs` | operator commands; the node's copy of the cluster's records |
 //! | `client.rs` | slot map, redirects, retries, sessions, outcomes |
 //! | `forward.rs` | forwards a request to the node that serves its key |
-//! | `units.rs` | durations and byte sizes with units, for config files |
 //! | `handle.rs`, `request.rs`, `status.rs` | the interface of a running node; requests of clients; status reports |
 //! | `scan.rs` | pages of keys, and the cursors between them |
 //! | `events.rs`, `config.rs`, `error.rs` | events, config, errors |
@@ -83,7 +82,11 @@ pub mod status;
 pub mod store;
 pub mod stored_records;
 pub mod transport;
-pub mod units;
 pub mod wal;
 mod window;
 pub mod wire;
+
+/// Durations and byte sizes for config files, such as `"30s"` and `"8KiB"`.
+pub mod units {
+    pub use user_files::units::{ByteSize, HumanDuration, InvalidQuantity as ParseQuantityError};
+}

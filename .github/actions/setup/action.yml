@@ -19,6 +19,7 @@ runs:
     - uses: Swatinem/rust-cache@v2
       with:
         key: ${{ inputs.cache }}
+    - uses: taiki-e/install-action@nextest
     - name: Install Docker and pip
       shell: bash
       run: |
@@ -27,7 +28,7 @@ runs:
           docker.io docker-compose iproute2 procps python3-pip
         echo PIP_BREAK_SYSTEM_PACKAGES=1 >> "$GITHUB_ENV"
     - name: Install micromamba, for Compose and the servers from conda-forge
-      uses: mamba-org/setup-micromamba@v2
+      uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     - name: Allow user namespaces for ordinary users

@@ -52,7 +52,7 @@ pub(super) fn open(
 ) -> Result<Box<dyn Engine>, EngineError> {
     let cache_bytes = usize::try_from(config.cache_bytes).unwrap_or(usize::MAX);
     let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes)?);
+    blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes));
     // Indexes and filters stay in memory outside of the cache, about 2 bytes for each key, so a
     // read needs no cache lookup for them.
     blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
@@ -79,7 +79,7 @@ pub(super) fn open(
     options.set_max_manifest_file_size(file_bytes as usize);
     options.set_manifest_preallocation_size(0);
 
-    // RocksDB 7 aborts the process if it cannot write its log of messages. So that gets only the
+    // RocksDB may abort the process if it cannot write its log of messages. So that gets only the
     // lines of the start, for which there must be room.
     options.set_log_level(rocksdb::LogLevel::Header);
     let probe = dir.join("room");

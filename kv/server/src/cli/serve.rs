@@ -100,7 +100,7 @@ pub(super) struct Serve {
     #[command(flatten)]
     service: ServiceFlags,
     /// Accept records that anyone can change even though the node authenticates its callers.
-    #[arg(long, alias = "allow-open-zookeeper")]
+    #[arg(long, visible_alias = "allow-open-zookeeper")]
     allow_open_coordination: bool,
     /// Set the session timeout, which is about the time to detect a dead writer [default: 1s].
     #[arg(long, value_name = "TIME", value_parser = arguments::duration)]

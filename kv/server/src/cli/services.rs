@@ -101,7 +101,11 @@ impl fmt::Display for Location {
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct ServiceFiles {
     /// Log in to the coordination service with this file (one line, USER:PASSWORD).
-    #[arg(long = "coordination-auth-file", alias = "zookeeper-auth-file", value_name = "FILE")]
+    #[arg(
+        long = "coordination-auth-file",
+        visible_alias = "zookeeper-auth-file",
+        value_name = "FILE"
+    )]
     pub(super) auth_file: Option<PathBuf>,
     /// Connect to the coordination service over TLS, and trust this CA.
     #[arg(id = "coordination_ca", long = "coordination-tls-ca", value_name = "FILE")]

@@ -12,14 +12,12 @@ use crate::schema::generate::{
     assert_is_current, generator, implement, matching, one_of, refine, root, scalar,
 };
 use crate::spec::system;
-use crate::units::{Bandwidth, HumanDuration, Offset};
+use crate::units::HumanDuration;
 use crate::workload::WorkloadKind;
 use crate::workload::check::explanations;
 
 implement! {
     FilePattern => |_| json!({ "type": "string" }),
-    Offset => |_| matching("^[-+]?(0|([0-9.]+ *[a-zA-Zµ]+ *)+)$"),
-    Bandwidth => |_| matching("^[0-9]+[kMG]bit$"),
     Count => |_| matching("^[0-9]+ +ok +(writes|reads|operations)$"),
     DiskFault => |_| one_of(DiskFault::all().map(DiskFault::name)),
     Expectation => |_| one_of([Self::Holds, Self::Violated, Self::Any]),

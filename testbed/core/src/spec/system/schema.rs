@@ -15,7 +15,6 @@ use super::{
 };
 use crate::schema::generate::{generator, implement, matching, one_of, refine, root, scalar};
 use crate::spec::pattern::Pattern;
-use crate::units::{ByteSize, HumanDuration};
 use crate::workload::check::explanations;
 use crate::workload::{self, Check, WorkloadKind, request_types};
 
@@ -26,8 +25,6 @@ implement! {
     Mount => |_| matching("^([^:]+:)?/[^:]+(:ro)?$"),
     PublishedPort => |_| matching("^[0-9]+:[0-9]+$"),
     Restart => |_| matching("^(no|always|unless-stopped|on-failure(:[0-9]+)?)$"),
-    HumanDuration => |_| matching("^(0|([0-9.]+ *[a-zµ]+ *)+)$"),
-    ByteSize => |_| matching("^[0-9]+(B|KiB|MiB|GiB)$"),
     Check => |_| one_of(explanations().map(Check::of)),
     WorkloadKind => |_| json!({ "anyOf": [one_of(workload::ALL), matching(r"\.toml$")] }),
     Workloads => |generator| json!({ "anyOf": [

@@ -104,14 +104,10 @@ impl FromStr for ByteSize {
     type Err = InvalidQuantity;
 
     fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
-        // The library also accepts fractions, decimal units and bare numbers.
-        let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
-        let is_known = SIZE_UNITS.iter().any(|(name, _)| *name == unit);
-
-        match text.parse::<bytesize::ByteSize>() {
-            Ok(size) if is_known => Ok(Self(size.0)),
-            _ => Err(InvalidQuantity { text: text.to_owned(), expected: BYTE_SIZE }),
-        }
+        // The crate `bytesize` would also accept bare numbers, and take "8kb" for 8,000 bytes.
+        amount(text, &SIZE_UNITS)
+            .map(Self)
+            .ok_or_else(|| InvalidQuantity { text: text.to_owned(), expected: BYTE_SIZE })
     }
 }
 
@@ -119,14 +115,19 @@ impl FromStr for Bandwidth {
     type Err = InvalidQuantity;
 
     fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
-        let bits = BANDWIDTH_UNITS.iter().find_map(|(unit, bits)| {
-            text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*bits)
-        });
-        match bits {
+        match amount(text, &BANDWIDTH_UNITS) {
             Some(bits @ 1..) => Ok(Self(bits)),
             _ => Err(InvalidQuantity { text: text.to_owned(), expected: BANDWIDTH }),
         }
     }
+}
+
+/// Reads a whole number of one of these units.
+fn amount(text: &str, units: &[(&str, u64)]) -> Option<u64> {
+    let in_unit = |&(unit, size): &(&str, u64)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size)
+    };
+    units.iter().find_map(in_unit)
 }
 
 /// Writes an amount in the largest unit that divides it, so that nothing is lost by rounding.
@@ -209,6 +210,12 @@ impl<'de> Deserialize<'de> for Offset {
     }
 }
 
+impl Serialize for ByteSize {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_str(TextVisitor { expected: BYTE_SIZE, output: PhantomData })
@@ -237,5 +244,79 @@ impl<T: FromStr<Err = InvalidQuantity>> Visitor<'_> for TextVisitor<T> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
         text.parse().map_err(E::custom)
+    }
+}
+
+/// Gives JSON schemas to these types: `TYPE => PATTERN`.
+#[cfg(feature = "schemars")]
+macro_rules! schemas {
+    ($($name:ident => $pattern:literal,)*) => {$(
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({ "type": "string", "pattern": $pattern })
+            }
+        }
+    )*};
+}
+
+#[cfg(feature = "schemars")]
+schemas! {
+    HumanDuration => "^(0|([0-9.]+ *[a-zµ]+ *)+)$",
+    Offset => "^[-+]?(0|([0-9.]+ *[a-zA-Zµ]+ *)+)$",
+    ByteSize => "^[0-9]+(B|KiB|MiB|GiB)$",
+    Bandwidth => "^[0-9]+[kMG]bit$",
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Option<Duration> {
+        text.parse::<HumanDuration>().ok().map(|duration| duration.0)
+    }
+
+    #[test]
+    fn durations_are_read_in_every_unit() {
+        assert_eq!(parse("30s"), Some(Duration::from_secs(30)));
+        assert_eq!(parse("250ms"), Some(Duration::from_millis(250)));
+        assert_eq!(parse("1.5s"), Some(Duration::from_millis(1500)));
+        assert_eq!(parse("2m"), Some(Duration::from_secs(120)));
+        assert_eq!(parse("100us"), Some(Duration::from_micros(100)));
+    }
+
+    #[test]
+    fn invalid_duration_is_refused() {
+        for text in ["", "30", "s", "-1s", "1M", "8d", "9999999h", "1.2.3s"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_written_as_they_are_read() {
+        for text in ["30s", "250ms", "1500ms", "2m", "100us", "1h", "500ns"] {
+            assert_eq!(HumanDuration(parse(text).unwrap()).to_string(), text);
+        }
+        assert_eq!(HumanDuration(Duration::ZERO).to_string(), "0us");
+    }
+
+    #[test]
+    fn sizes_are_written_as_they_are_read() {
+        for (text, bytes) in [("700B", 700), ("8KiB", 8192), ("1MiB", 1 << 20), ("0B", 0)] {
+            let size: ByteSize = text.parse().unwrap();
+            assert_eq!((size.0, size.to_string().as_str()), (bytes, text));
+        }
+        assert_eq!(ByteSize(1024 * 1024).to_string(), "1MiB");
+        assert_eq!(ByteSize(1500).to_string(), "1500B");
+    }
+
+    #[test]
+    fn invalid_size_is_refused() {
+        for text in ["", "8", "KiB", "8 KiB", "8kb", "-1B", "1.5MiB", "99999999999GiB"] {
+            assert!(text.parse::<ByteSize>().is_err(), "{text}");
+        }
     }
 }
