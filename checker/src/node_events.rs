@@ -170,17 +170,6 @@ pub enum NodeEventKind {
 const TEST_KINDS: [&str; 6] =
     ["accepted_loss", "final_log", "links", "availability", "probe", "final_state"];
 
-/// Former names of kinds, with the present ones. They are errors, since an ignored event can change
-/// a verdict.
-const RENAMED: [(&str, &str); 6] = [
-    ("shard", "shard_record"),
-    ("lost", "data_lost"),
-    ("whole", "repair_finished"),
-    ("forgot", "committed_truncated"),
-    ("contradicted", "commit_conflict"),
-    ("cue", "directed_step"),
-];
-
 fn link_grace_ns() -> u64 {
     LINK_GRACE_NS
 }
@@ -310,11 +299,6 @@ impl<'de> Deserialize<'de> for NodeEventKind {
         if TEST_KINDS.contains(&kind.as_str()) {
             return Self::deserialize(Value::Object(fields)).map_err(de::Error::custom);
         }
-        if let Some((_, name)) = RENAMED.iter().find(|(former, _)| *former == kind) {
-            return Err(de::Error::custom(format_args!(
-                "the event \"{kind}\" is now called \"{name}\""
-            )));
-        }
 
         let event = Transition::deserialize(&fields).map_err(de::Error::custom)?;
         if event == Transition::Unknown {
@@ -390,18 +374,6 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(error.contains("events.jsonl, line 1") && error.contains("epoch"), "{error}");
-    }
-
-    #[test]
-    fn event_with_former_name_is_refused_with_present_name() {
-        for (former, name) in RENAMED {
-            let line = format!("{HEADER},\"event\":\"{former}\",\"shard\":0}}\n");
-            let error = parse(line.as_bytes(), "events.jsonl").unwrap_err();
-            let expected = format!(
-                "events.jsonl, line 1: the event \"{former}\" is now called \"{name}\"; correct the field"
-            );
-            assert_eq!(error.to_string(), expected);
-        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ enum Command {
         /// Name of the lab [default: the lab of the current branch].
         name: Option<String>,
         /// Start the random runs at this seed.
-        #[arg(long = "seed", alias = "first-seed", value_name = "N", default_value_t = 0)]
+        #[arg(long = "seed", value_name = "N", default_value_t = 0)]
         first_seed: u64,
     },
     /// Open the model checker's playground with your solution.

@@ -37,7 +37,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     /// Mix this number into the seeds of all submissions; another one gives other runs.
-    #[arg(long = "seed", alias = "first-seed", value_name = "N", default_value_t = 0)]
+    #[arg(long = "seed", value_name = "N", default_value_t = 0)]
     first_seed: u64,
     /// Mount this directory read-only in the sandbox, and add its bin to PATH; may be repeated.
     #[arg(long, value_name = "DIR")]

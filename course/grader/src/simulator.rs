@@ -134,9 +134,10 @@ fn run(
     seeds: RangeInclusive<u64>,
     fencing: &str,
 ) -> anyhow::Result<Ended> {
-    let seeds = format!("{}..{}", seeds.start(), seeds.end());
-    let mut arguments = vec!["run", "--seeds", &seeds, "--fencing", fencing, "--json"];
-    arguments.extend(["--out", "target/lab/runs"]);
+    let first = seeds.start().to_string();
+    let runs = seeds.count().to_string();
+    let mut arguments = vec!["run", "--seed", &first, "--runs", &runs, "--fencing", fencing];
+    arguments.extend(["--json", "--out", "target/lab/runs"]);
     arguments.extend(scenarios.iter().filter_map(|scenario| scenario.to_str()));
     programs.run(Target::SIMULATOR, &arguments, &[], RUNS_TIMEOUT)
 }

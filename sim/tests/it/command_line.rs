@@ -34,7 +34,7 @@ fn file(text: &str) -> (tempfile::TempDir, String) {
 
 #[test]
 fn list_names_every_scenario_first_on_its_line() {
-    let output = sim(&["list"]);
+    let output = sim(&["explain", "scenarios"]);
     assert_eq!(output.status.code(), Some(0));
     let names: Vec<String> = text(&output.stdout)
         .lines()
@@ -51,10 +51,6 @@ fn list_names_every_scenario_first_on_its_line() {
             "late-messages"
         ]
     );
-
-    let listed: Vec<serde_json::Value> =
-        serde_json::from_slice(&sim(&["list", "--json"]).stdout).unwrap();
-    assert_eq!(listed[0]["name"], "calm");
 }
 
 #[test]
@@ -94,18 +90,12 @@ fn a_bad_file_is_refused_with_file_and_line() {
 
 #[test]
 fn bad_seeds_are_refused() {
-    for (seeds, why) in [
-        ("9..1", "the range is empty: 9 comes after 1"),
-        ("1-9", "invalid seed range"),
-        ("", "invalid seed range"),
-        ("1..99999999999", "the range has 99999999999 seeds; the maximum is 10000000"),
-    ] {
-        let message = refusal(&["run", "calm", "--seeds", seeds]);
-        assert!(message.contains(why), "{seeds}: {message}");
+    for runs in ["0", "99999999999"] {
+        let message = refusal(&["run", "calm", "--runs", runs]);
+        assert!(message.contains("is not in 1..=10000000"), "{runs}: {message}");
     }
     refusal(&["run", "calm", "--seed", "x"]);
     refusal(&["run", "calm", "--seed", "-1"]);
-    refusal(&["run", "calm", "--seed", "1", "--seeds", "1..2"]);
     refusal(&["run", "calm", "--fencing", "raft"]);
     refusal(&["run", "calm", "--jobs", "0"]);
 
@@ -120,7 +110,7 @@ fn bad_seeds_are_refused() {
 #[test]
 fn every_command_has_help() {
     for arguments in
-        [&["--help"][..], &["run", "--help"], &["replay", "--help"], &["list", "--help"]]
+        [&["--help"][..], &["run", "--help"], &["replay", "--help"], &["explain", "--help"]]
     {
         let output = sim(arguments);
         assert_eq!(output.status.code(), Some(0));
@@ -238,7 +228,7 @@ fn only_a_broken_clock_excuses_the_fenced_protocol() {
 fn scenario_of_the_suite_runs_under_both_protocols() {
     let out = tempfile::tempdir().unwrap();
     let path = out.path().to_str().unwrap();
-    let output = sim(&["run", "two-failovers", "--seeds", "1..2", "--out", path]);
+    let output = sim(&["run", "two-failovers", "--runs", "2", "--out", path]);
     let shown = text(&output.stdout);
     assert!(shown.contains(" epoch ") && shown.contains(" none "), "{shown}");
 }
@@ -262,7 +252,7 @@ fn short_scenario_needs_fewer_operations() {
     let (dir, path) = file("name = \"short\"\n[workload]\nclients = 4\nduration = \"10s\"\n");
     let out = dir.path().join("runs");
     let out = out.to_str().unwrap();
-    let output = sim(&["run", &path, "--seeds", "1..3", "--out", out]);
+    let output = sim(&["run", &path, "--runs", "3", "--out", out]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stdout));
 }
 

@@ -61,7 +61,7 @@ fn merging_joins_failures_of_one_form() {
     let kinds = soak::merge(&[one.clone(), two.clone()]).unwrap();
     assert_eq!(serde_json::json!(kinds[0].example)["form"], "c0 set k0");
 
-    let table = sim(&["merge", dirs[0], dirs[1]]);
+    let table = sim(&["check", dirs[0], dirs[1]]);
     assert_eq!(
         text(&table.stdout).lines().count(),
         8,
@@ -72,7 +72,7 @@ fn merging_joins_failures_of_one_form() {
 /// Merges the directories, and returns the number of findings of each kind. Writes the result to
 /// `out`, if given.
 fn counts(dirs: &[&Path], out: Option<&Path>) -> Vec<u64> {
-    let mut arguments = vec!["merge", "--json"];
+    let mut arguments = vec!["check", "--json"];
     arguments.extend(dirs.iter().map(|dir| dir.to_str().unwrap()));
     if let Some(out) = out {
         arguments.extend(["--out", out.to_str().unwrap()]);
@@ -120,7 +120,7 @@ fn merging_writes_only_to_a_new_dir() {
     assert!(joined.join("version.json").exists(), "nothing was found");
 
     let [from, into] = [&one, &joined].map(|path| path.to_str().unwrap());
-    let taken = sim(&["merge", from, "--out", into]);
+    let taken = sim(&["check", from, "--out", into]);
     assert_eq!(taken.status.code(), Some(2));
     assert_eq!(
         text(&taken.stderr),
@@ -134,7 +134,7 @@ fn merging_writes_only_to_a_new_dir() {
     let damaged = one.join("found/x/finding.json");
     fs::create_dir_all(damaged.parent().unwrap()).unwrap();
     fs::write(damaged, "{").unwrap();
-    let refused = sim(&["merge", from, "--out", nowhere.to_str().unwrap()]);
+    let refused = sim(&["check", from, "--out", nowhere.to_str().unwrap()]);
     assert_eq!(refused.status.code(), Some(2));
     assert_eq!(fs::read_dir(out.path()).unwrap().count(), 2, "{nowhere:?}");
 }
@@ -146,7 +146,7 @@ fn merging_refuses_dirs_of_other_versions() {
     soaked(&dir, &[(1, "c0 set k0")]);
 
     let refusal = |why: &str| {
-        let refused = sim(&["merge", dir.to_str().unwrap()]);
+        let refused = sim(&["check", dir.to_str().unwrap()]);
         let message = text(&refused.stderr);
         assert_eq!(refused.status.code(), Some(2), "{message}");
         assert_eq!(message.lines().count(), 1, "{message}");
@@ -262,7 +262,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
         &crate::suite::violating_seed(file.to_str().unwrap(), checker::Guarantee::Linearizable);
     let soak = |scenario: &str| {
         let flags =
-            ["--fencing", "none", "--start", seed, "--runs", "1", "--out", dir.to_str().unwrap()];
+            ["--fencing", "none", "--seed", seed, "--runs", "1", "--out", dir.to_str().unwrap()];
         sim(&[&["soak", scenario], &flags[..]].concat())
     };
 
@@ -280,7 +280,7 @@ fn soak_keeps_failures_and_resumes_only_in_its_own_dir() {
         assert!(store().load(&first.join(file)).unwrap().scenario.seed.is_some());
     }
 
-    let merged = sim(&["merge", dir.to_str().unwrap()]);
+    let merged = sim(&["check", dir.to_str().unwrap()]);
     assert_eq!(merged.status.code(), Some(1));
 
     fs::write(dir.join("version.json"), "{\"format\": 0, \"program\": \"0\"}").unwrap();
@@ -303,7 +303,7 @@ fn interrupted_soak_prints_its_summary() {
     {
         let out = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-        command.arg("soak").args(flags).args(["--start", "1", "--out"]);
+        command.arg("soak").args(flags).args(["--seed", "1", "--out"]);
         command.arg(out.path()).stdout(Stdio::piped());
         let mut soak = command.spawn().unwrap();
         let mut printed = BufReader::new(soak.stdout.take().unwrap());

@@ -93,13 +93,13 @@ fn fenced_protocol_holds_in_more_seeds() {
     // Regression: with `--fencing`, the default was 100 seeds instead of the 3 of the help text.
     let batches = suite_is_as_expected(&["--fencing", "epoch"]);
     assert!(batches.iter().all(|batch| batch["seeds"] == 3));
-    suite_is_as_expected(&["--seeds", "4..12", "--fencing", "epoch"]);
+    suite_is_as_expected(&["--seed", "4", "--runs", "9", "--fencing", "epoch"]);
 }
 
 #[test]
 #[ignore = "long"]
 fn random_scenarios_hold() {
-    suite_is_as_expected(&["run", "random", "--seeds", "1..100", "--fencing", "epoch"]);
+    suite_is_as_expected(&["run", "random", "--runs", "100", "--fencing", "epoch"]);
 }
 
 /// Regression: `rolling-restart` allowed a wait of 3.5 s, and its faults ended after 3 s.
@@ -169,7 +169,7 @@ fn failures_in_the_docs_fail_unfenced_and_hold_fenced() {
     for name in ["lost-write", "split-brain", "writer-with-amnesia"] {
         let file = format!("{}/../docs/store/faults/{name}.toml", env!("CARGO_MANIFEST_DIR"));
         shows_expected_violations(store().load(file.as_ref()).unwrap());
-        let fenced = sim(&["run", &file, "--fencing", "epoch", "--seeds", "1..10"], out.path());
+        let fenced = sim(&["run", &file, "--fencing", "epoch", "--runs", "10"], out.path());
         assert_eq!(fenced.status.code(), Some(0), "{}", text(&fenced));
     }
 }
@@ -204,7 +204,7 @@ fn assert_same_bytes(scenarios: &[Scenario]) {
         let directory = tempfile::tempdir().unwrap();
         let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
         sim.arg("run").args(scenarios.iter().map(|scenario| &scenario.source));
-        sim.args(["--matrix", "--seeds", "3..3", "--keep-all", "--jobs", jobs]);
+        sim.args(["--matrix", "--seed", "3", "--keep=all", "--jobs", jobs]);
         sim.args(["--out", "runs"]).current_dir(&directory); // The pages name the path.
         let output = sim.output().unwrap();
         (text(&output), files(&directory.path().join("runs")))

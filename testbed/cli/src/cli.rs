@@ -124,25 +124,22 @@ enum Command {
         #[arg(value_name = "NAME")]
         name: Vec<String>,
     },
-    /// List the built-in scenarios and systems, as `explain` does
-    #[command(hide = true)]
-    List {
-        /// List this suite [default: common; kv in the simulator]
-        #[arg(long)]
-        suite: Option<Suite>,
-        /// Print the scenarios as JSON
-        #[arg(long)]
-        json: bool,
-    },
-    #[command(flatten)]
-    History(history::Command),
+    /// Check recorded histories, or combine the results of several soaks
+    ///
+    /// A history is in JSON, EDN, Jepsen's log format or Plume's text format. No system is started.
+    ///
+    /// Example: splitbrain check history.jsonl --out report.html
+    #[command(
+        after_help = "Exit codes: 0 all checks hold, 1 one is violated, 2 invalid input, 3 unknown."
+    )]
+    Check(history::CheckFlags),
     /// Show how an acknowledged write gets lost (simulator only)
     #[command(hide = true)]
     Demo,
     /// Replay one seed, and print its timeline, verdicts and evidence
     ///
     /// Example: splitbrain replay leader-isolated --system redis --seed 3 --around verdict
-    #[command(after_help = EXIT_CODES, mut_args = selection::hide_real_time)]
+    #[command(after_help = EXIT_CODES, mut_args = selection::hide_backend)]
     Replay(replay::ReplayFlags),
     /// Reduce a failing run to a small scenario, and save a finding
     ///
@@ -151,7 +148,7 @@ enum Command {
         after_help = "Exit codes: 0 the result was written, 2 usage error, unreadable input, or \
                       no violation to shrink."
     )]
-    #[command(mut_args = selection::hide_real_time)]
+    #[command(mut_args = selection::hide_backend)]
     Shrink(shrink::ShrinkFlags),
     /// Search for failures with random faults, and shrink each one
     ///
@@ -164,22 +161,13 @@ enum Command {
     Soak(soak::SoakFlags),
 }
 
-/// Commands of version 0.4, and the words that have taken their place.
-const RENAMED: [(&str, &[&str]); 5] = [
-    ("show", &["explain"]),
-    ("merge", &["check"]),
-    ("up", &["cluster", "up"]),
-    ("exec", &["cluster", "exec"]),
-    ("down", &["cluster", "down"]),
-];
-
 /// Exit code for a usage error, unreadable input or a system that does not start.
 const EXIT_USAGE: u8 = Outcome::Error.exit_code();
 
 /// Runs the program and returns its exit code.
 pub fn main(host: Option<&'static dyn Simulator>) -> ExitCode {
     #[cfg(not(madsim))]
-    clients::program::offer();
+    testbed::builtin_client::offer();
 
     let code = dispatch(host, parse_arguments(host)).unwrap_or_else(|error| {
         notice!("error: {}", masked(&error.to_string()));
@@ -204,14 +192,7 @@ fn parser(host: Host) -> clap::Command {
 
 /// Reads the command line. Exits if it is invalid, or asks for the help or the version.
 fn parse_arguments(host: Host) -> Command {
-    let mut words = Vec::from_iter(std::env::args_os());
-    if let Some((_, new)) =
-        RENAMED.iter().find(|(old, _)| words.get(1).is_some_and(|word| word == old))
-    {
-        words.splice(1..2, new.iter().map(OsString::from));
-    }
-
-    let matches = parser(host).get_matches_from(words);
+    let matches = parser(host).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     // A simulator runs its suite without a command.
@@ -237,8 +218,7 @@ fn dispatch(host: Host, command: Command) -> Result<ExitCode, Error> {
     match command {
         Command::Run { scenarios, flags } => run::command(host, scenarios, flags),
         Command::Explain { name } => explain::run(host, &name.join(" ")),
-        Command::List { suite, json } => explain::list(host, suite, json),
-        Command::History(command) => history::run(host, command),
+        Command::Check(flags) => history::run(host, flags),
         Command::Demo => demo(host).map(exit_code),
         Command::Replay(flags) => replay::run(host, &flags),
         Command::Shrink(flags) => shrink::run(host, &flags),

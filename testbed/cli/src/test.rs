@@ -112,13 +112,14 @@ impl Test {
 
     /// Runs each scenario with these seeds. The same seed gives the same run.
     pub fn seeds(self, seeds: RangeInclusive<u64>) -> Self {
-        self.flag("seeds", format!("{}..{}", seeds.start(), seeds.end()))
+        let runs = seeds.end().saturating_add(1).saturating_sub(*seeds.start());
+        self.flag("seed", seeds.start().to_string()).flag("runs", runs.to_string())
     }
 
     /// Searches for failures as `splitbrain soak` does, in place of running [seeds](Self::seeds).
     /// It makes this many runs, from seed 1 on, and keeps its shrunk findings in a directory.
     pub fn soak(self, runs: u64, dir: impl AsRef<Path>) -> Self {
-        Self { is_soak: true, ..self }.flag("runs", runs.to_string()).flag("start", "1").out(dir)
+        Self { is_soak: true, ..self }.flag("runs", runs.to_string()).flag("seed", "1").out(dir)
     }
 
     /// Runs up to this many seeds at the same time. The default is one for each core.

@@ -15,12 +15,12 @@ use async_trait::async_trait;
 use checker::{EventKind, Value};
 use futures::future::select_ok;
 use siphasher::sip::SipHasher13;
+use testbed::builtin_client::name_of;
 use testbed::workload::{Completion, OPENING_BALANCE};
 use tokio::time::sleep;
 
 pub(super) use self::mysql::Mysql;
 pub(super) use self::postgres::Postgres;
-use super::program::name_of;
 use super::request::{Key, Request, Step, value};
 use super::{Config, Connection, Options, Rejection, Unsupported, swapped};
 

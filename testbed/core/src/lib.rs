@@ -42,6 +42,7 @@
 
 #![warn(clippy::print_stderr, reason = "`eprintln!` can panic; use `notice!`")]
 
+pub mod builtin_client;
 pub mod cluster;
 pub mod date;
 pub mod error;
@@ -64,6 +65,7 @@ pub mod seed;
 pub mod spec;
 mod stderr;
 pub mod trial;
-pub mod units;
 pub mod wording;
 pub mod workload;
+
+pub use user_files::units;

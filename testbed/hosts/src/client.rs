@@ -1,5 +1,5 @@
-//! The client of a session with real servers: one of the crate `clients`, that for HTTP
-//! (`client/http.rs`), or any program that speaks JSON (`client/process.rs`).
+//! The client of a session with real servers: that for HTTP (`client/http.rs`), or a program that
+//! speaks JSON (`client/process.rs`), such as a built-in client.
 
 mod http;
 mod process;
@@ -7,7 +7,7 @@ mod questions;
 
 use std::sync::{Arc, OnceLock};
 
-use clients::{Config, Options};
+use testbed::builtin_client::{self, Options};
 use testbed::cluster::Endpoint;
 use testbed::workload::Client;
 
@@ -47,18 +47,8 @@ pub(crate) fn new(
     if hosts.layout().system().client().is_http() {
         return Box::new(HttpClient::new(hosts.clone(), session, node, alarm.clone()));
     }
-    let workload = &hosts.layout().scenario().workload.kind;
-
-    // In virtual time, the libraries of the clients reach the servers only from a traced process.
-    // The requests of a workload file may be anything, and only a process can refuse them.
-    match source(hosts.layout(), node) {
-        Source::Builtin(builtin, config) if !hosts.is_virtual() && workload.file().is_none() => {
-            clients::new(builtin, *config, workload.clone())
-        }
-        source => {
-            Box::new(ClientProcess::new(hosts.clone(), source, Some(session), node, alarm.clone()))
-        }
-    }
+    let source = source(hosts.layout(), node);
+    Box::new(ClientProcess::new(hosts.clone(), source, Some(session), node, alarm.clone()))
 }
 
 /// The client that the system file describes, for a node.
@@ -85,17 +75,8 @@ fn source(layout: &Layout, node: Endpoint) -> Source {
     };
     let address = match &section.address {
         Some(address) => layout.resolve(node, &layout.render(address, node, &[])),
-        None => format!("{}:{}", layout.ip(node), clients::usual_port(builtin, &options)),
+        None => format!("{}:{}", layout.ip(node), builtin_client::usual_port(builtin, &options)),
     };
 
-    let workload = &layout.scenario().workload;
-    let config = Config {
-        address,
-        node: node.node(),
-        nodes: layout.scope(node).serving().len(),
-        options,
-        deadline: workload.deadline,
-        value_bytes: workload.value_bytes as usize,
-    };
-    Source::Builtin(builtin, Box::new(config))
+    Source::Builtin { builtin, address, options: Box::new(options) }
 }

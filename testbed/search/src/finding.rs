@@ -14,6 +14,7 @@
 
 mod file_checksum;
 mod flags;
+mod migration;
 mod read;
 mod trust;
 mod values;

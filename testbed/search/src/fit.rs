@@ -89,10 +89,11 @@ fn check_actions(file: &ScenarioFile) -> Result<(), Error> {
 
     let system = scenario.system();
     let field = system.variant_field();
+    let flag = if scenario.sut.hooks.program().is_some() { field } else { "variant" };
     Err(Error::NeedsVariant {
         system: format!("{} with {field} {}", system.name, scenario.variant),
         action: action.name,
-        flag: format!("--{field} {}", scenario.variants().first().map_or("VARIANT", Name::as_str)),
+        flag: format!("--{flag} {}", scenario.variants().first().map_or("VARIANT", Name::as_str)),
         scenario: scenario.id.clone(),
     })
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use checker::text::wrapped;
-use serde_json::{Value, json};
+use serde_json::Value;
 use testbed::error::Error;
 use testbed::installed;
 use testbed::problem::{did_you_mean, listed};
@@ -59,7 +59,7 @@ impl Topic {
     /// Each name, with a description.
     fn entries(self, host: Host) -> Vec<(String, String)> {
         match self {
-            Self::Scenarios => scenarios(host, None),
+            Self::Scenarios => scenarios(host),
             Self::Systems => SHIPPED.map(|(name, _)| (name.to_owned(), String::new())).into(),
             Self::Workloads => {
                 let entry = |name: &str| (name.to_owned(), check::workload_summary(name));
@@ -85,23 +85,6 @@ pub(super) fn run(host: Host, name: &str) -> Result<ExitCode, Error> {
         Some(Topic::Systems) => print_systems()?,
         Some(topic) => print_entries(&topic.entries(host)),
         None => print(&as_printed(name).ok_or_else(|| unknown(host, name))?),
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// `list`, of version 0.4. Scripts read its JSON.
-pub(super) fn list(host: Host, suite: Option<Suite>, json: bool) -> Result<ExitCode, Error> {
-    let scenarios = scenarios(host, suite);
-    if json {
-        let all = scenarios.iter().map(|(name, title)| json!({ "name": name, "title": title }));
-        print(&format!("{:#}\n", json!(Vec::from_iter(all))));
-        return Ok(ExitCode::SUCCESS);
-    }
-
-    print_entries(&scenarios);
-    if host.is_none() {
-        print("\nSystems, and their variants:\n");
-        print_systems()?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -178,10 +161,10 @@ fn unknown(host: Host, name: &str) -> Error {
     Error::Usage(format!("unknown name \"{name}\"{}", if hint.is_empty() { advice } else { hint }))
 }
 
-/// The names and titles of a suite's scenarios. The default is all that the program can run.
-fn scenarios(host: Host, suite: Option<Suite>) -> Vec<(String, String)> {
-    let mut names = Vec::from_iter(suite.unwrap_or(default_suite(host)).names());
-    if suite.is_none() && host.is_none() {
+/// The names and titles of the scenarios that the program can run.
+fn scenarios(host: Host) -> Vec<(String, String)> {
+    let mut names = Vec::from_iter(default_suite(host).names());
+    if host.is_none() {
         let others = Suite::Application.names().chain(Suite::Upgrade.names());
         names.extend(others.filter(|name| Suite::Common.names().all(|common| common != *name)));
     }

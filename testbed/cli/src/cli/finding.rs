@@ -136,7 +136,7 @@ fn check_harmless(
 
     // Of the backends in real time, only `local` protects the receiver's files.
     let is_chosen =
-        flags.named_backend().is_some() || (flags.program.real_time && flags.program.bin.is_some());
+        flags.named_backend().is_some() || (flags.backend.is_some() && flags.program.bin.is_some());
     let backend = saved.manifest.real_time.iter().filter(|name| *name != "local" && !is_chosen);
     let line =
         asked.line(&Vec::from_iter(backend.map(|name| format!("--backend {}", quoted(name)))));

@@ -83,7 +83,7 @@ fn flag_of_simulator(command: &str, flag: Arg) -> Arg {
         ("run", "runs") => {
             flag.help("Make N runs, with consecutive seeds [default: 100, or 3 for a suite]")
         }
-        (_, "variant") => flag.alias(None).visible_alias("fencing"),
+        (_, "variant") => flag.visible_alias("fencing"),
         ("soak", "commit") => flag.help(
             "Record this commit in findings [default: HEAD of the clone, or the version of an \
              installed program]",

@@ -23,40 +23,37 @@ use checker::{
     Analysis, Error, History, Reading, Verdict, analysis::NamedVerdict, format, node_events,
     text::printable,
 };
-use clap::ValueEnum;
 use testbed::judge::Outcome;
 use testbed::notice;
 use testbed::output::report::{Case, Report};
 
-pub(super) use self::flags::Command;
-use self::flags::{Format, Input, name_of, set_flags};
+pub(super) use self::flags::CheckFlags;
+use self::flags::{Input, name_of, set_flags};
 use self::watchdog::watch;
 use super::report::{Junit, ReportFlags};
 use super::soak::{self, MergeFlags};
 use super::{EXIT_USAGE, Host, print};
 
-pub(super) fn run(host: Host, command: Command) -> Result<ExitCode, testbed::error::Error> {
-    let done = match command {
-        Command::Check { histories, out, report, .. }
-            if histories.iter().any(|path| is_soak(path)) =>
-        {
-            return soak::merge(host, &MergeFlags { dirs: histories, out, report });
-        }
-        Command::Check { histories, out, report, input } => {
-            let histories = Vec::from_iter(histories.into_iter().map(history_in));
-            check(&histories, out.as_deref(), &input.with_parameters(), &report)
-        }
-        Command::Report { history, input, output, format } => {
-            write_report(&history, &input.with_parameters(), output, format).map(|path| {
-                print(&format!("{}\n", printable(&path.display().to_string())));
-                0
-            })
-        }
-        Command::Convert { history, output, to } => {
-            convert(&history, output.as_deref(), to, &Reading::default()).map(|()| 0)
-        }
-    };
-    Ok(ExitCode::from(done.unwrap_or_else(|error| failed(&error))))
+/// Format of a report.
+#[derive(Clone, Copy)]
+enum Format {
+    /// A self-contained HTML page.
+    Html,
+    /// A trace for Perfetto and chrome://tracing.
+    ChromeTrace,
+    /// The diagram of a cycle of transactions, or of the messages around the first violation.
+    Svg,
+}
+
+pub(super) fn run(host: Host, flags: CheckFlags) -> Result<ExitCode, testbed::error::Error> {
+    let CheckFlags { histories, out, report, input } = flags;
+    if histories.iter().any(|path| is_soak(path)) {
+        return soak::merge(host, &MergeFlags { dirs: histories, out, report });
+    }
+
+    let histories = Vec::from_iter(histories.into_iter().map(history_in));
+    let code = check(&histories, out.as_deref(), &input, &report);
+    Ok(ExitCode::from(code.unwrap_or_else(|error| failed(&error))))
 }
 
 /// Whether an argument stands for a soak, and not for a history or a saved run.
@@ -83,12 +80,13 @@ fn check(
         [history] if history.is_file() || !history.exists() && history != Path::new("-") => history,
         _ => anyhow::bail!("--out needs exactly one history, in a regular file; name that alone"),
     };
-    let write = |format| write_report(history, input, Some(out.to_owned()), format).map(drop);
+    let write = |format| write_report(history, input, out, format);
     let written = match out.extension().and_then(OsStr::to_str) {
         Some("html") => write(Format::Html),
         Some("svg") => write(Format::Svg),
         Some("json") => write(Format::ChromeTrace),
-        Some("jsonl" | "edn") => convert(history, Some(out), None, &input.reading()),
+        Some("jsonl") => convert(history, out, format::Output::Jsonl, &input.reading()),
+        Some("edn") => convert(history, out, format::Output::Edn, &input.reading()),
         _ => anyhow::bail!("--out needs a name that ends in .html, .svg, .json, .jsonl or .edn"),
     };
 
@@ -233,21 +231,21 @@ fn check_each(paths: &[PathBuf], input: &Input, report: &ReportFlags) -> anyhow:
     results.finish()
 }
 
-/// Writes the report of a history, and returns its path.
+/// Writes the report of a history.
 fn write_report(
     history: &Path,
     input: &Input,
-    output: Option<PathBuf>,
+    output: &Path,
     format: Format,
-) -> anyhow::Result<PathBuf> {
+) -> anyhow::Result<()> {
     let options = input.options();
     let make = || -> anyhow::Result<_> {
         let run = Run::read(history, input.events.as_deref(), &input.reading(), &options)?;
         let run = run.with_flags(&input.flags());
 
         options.limits.progress.set("drawing the report");
-        let (content, name) = render(&run, format, history)?;
-        Ok((run, content, name))
+        let content = render(&run, format, history)?;
+        Ok((run, content))
     };
     let give_up = |reason| {
         let verdicts = with_unknown_rest(options.interim.verdicts(), reason);
@@ -259,32 +257,28 @@ fn write_report(
     };
 
     options.limits.progress.set(format!("reading {}", history.display()));
-    let (run, content, name) = watch(&options.limits, make, give_up)?;
+    let (run, content) = watch(&options.limits, make, give_up)?;
 
-    let output = output.unwrap_or_else(|| name.into());
-    write_file(&output, content.as_bytes(), history)?;
+    write_file(output, content.as_bytes(), history)?;
     for error in run.errors() {
         notice!("warning: {error}; the report shows the valid lines");
     }
-    Ok(output)
+    Ok(())
 }
 
-/// The content of a report, and the default name of its file.
-fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<(String, &'static str)> {
-    Ok(match format {
-        Format::Html => (report::page(run), "report.html"),
-        Format::ChromeTrace => (report::trace(run), "trace.json"),
-        Format::Svg => {
-            let diagram = report::diagram_svg(run).with_context(|| {
-                format!(
-                    "{} has no diagram: that needs a cycle of transactions, or a violation and a \
-                     messages.jsonl next to the history",
-                    history.display()
-                )
-            })?;
-            (diagram, "messages.svg")
-        }
-    })
+/// The content of a report.
+fn render(run: &Run, format: Format, history: &Path) -> anyhow::Result<String> {
+    match format {
+        Format::Html => Ok(report::page(run)),
+        Format::ChromeTrace => Ok(report::trace(run)),
+        Format::Svg => report::diagram_svg(run).with_context(|| {
+            format!(
+                "{} has no diagram: that needs a cycle of transactions, or a violation and a \
+                 messages.jsonl next to the history",
+                history.display()
+            )
+        }),
+    }
 }
 
 /// Writes a result. It may replace an earlier report, but no history and no other file of the user.
@@ -306,8 +300,8 @@ fn write_file(path: &Path, content: &[u8], history: &Path) -> anyhow::Result<()>
 
 fn convert(
     history: &Path,
-    output: Option<&Path>,
-    to: Option<format::Output>,
+    output: &Path,
+    to: format::Output,
     reading: &Reading,
 ) -> anyhow::Result<()> {
     let mut content = Vec::new();
@@ -315,14 +309,9 @@ fn convert(
         .read_to_end(&mut content)
         .map_err(|reason| Error::Unreadable { path: history.into(), reason })?;
 
-    let by_name = || format::Output::from_str(output?.extension()?.to_str()?, true).ok();
-    let to = to.or_else(by_name).unwrap_or(format::Output::Jsonl);
     let (converted, reading) =
         format::convert(&content, &history.display().to_string(), to, reading)?;
-    match output {
-        Some(path) => write_file(path, &converted, history)?,
-        None => print(&String::from_utf8_lossy(&converted)),
-    }
+    write_file(output, &converted, history)?;
 
     let flags = set_flags([
         ("nil_read", name_of(reading.nil_read)),

@@ -1,22 +1,30 @@
 //! How the simulator names itself and the test bed in the commands that it prints.
 //!
-//! In a clone, both are aliases of cargo. The archive has them as programs.
+//! In a clone, both are aliases of cargo. The archive and `cargo install` have them as programs.
 
 use std::path::Path;
 
-/// File name of the simulator in the archive. Cargo builds it as `sim`.
-const INSTALLED_SIMULATOR: &str = "splitbrain-sim";
+/// File name of the simulator in the archive.
+const OF_ARCHIVE: &str = "splitbrain-sim";
 
-/// Whether this process was started as the simulator of the archive.
+/// The name of this program, if it is an installed simulator.
+fn installed_name() -> Option<&'static str> {
+    if Path::new(&std::env::args_os().next()?).ends_with(OF_ARCHIVE) {
+        return Some(OF_ARCHIVE);
+    }
+    // `cargo install` keeps the name that the program has in a build.
+    std::env::current_exe().ok()?.ends_with("bin/sim").then_some("sim")
+}
+
+/// Whether this process is a simulator that runs without a clone.
 pub(super) fn is_installed_simulator() -> bool {
-    let program = std::env::args_os().next().unwrap_or_default();
-    Path::new(&program).ends_with(INSTALLED_SIMULATOR)
+    installed_name().is_some()
 }
 
 /// The command with which the user has started the simulator.
 #[must_use]
 pub fn simulator() -> &'static str {
-    if is_installed_simulator() { INSTALLED_SIMULATOR } else { "cargo sim" }
+    installed_name().unwrap_or("cargo sim")
 }
 
 /// The command with which the user of the simulator starts the test bed.

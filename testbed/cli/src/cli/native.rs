@@ -46,7 +46,7 @@ pub(super) enum Command {
     /// Example: splitbrain repeats --system ./mine.toml
     #[command(after_help = "Exit codes: 0 every seed repeats, 1 a seed does not, 2 usage error, \
                       unreadable input or a system that does not run in virtual time.")]
-    #[command(mut_args = selection::hide_real_time)]
+    #[command(mut_args = selection::hide_backend)]
     Repeats(Box<repeats::Flags>),
     /// Show what works on this machine, and how to fix the rest
     ///

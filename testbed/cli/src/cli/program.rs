@@ -1,4 +1,4 @@
-//! The flags that name a program as the nodes, and choose between virtual and real time.
+//! The flags that name a program as the nodes, and set up their machines.
 
 use clap::Args;
 use testbed::date::{Date, InvalidDate};
@@ -23,19 +23,13 @@ pub(super) struct ProgramFlags {
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     pub(super) scratch: Vec<Scratch>,
-    /// `--backend real` sets this flag of version 0.4
-    #[arg(long, hide = true, default_value_if("backend", REAL_BACKEND, "true"))]
-    pub(super) real_time: bool,
-    /// Has no effect; scripts for version 0.4 pass it
-    #[arg(long = "virtual-time", conflicts_with = "real_time", hide = true)]
-    _virtual_time: bool,
     /// Let a power loss undo what this model allows [default: as in the scenario or the system
     /// file, or else journaled]
-    #[arg(long, value_name = "MODEL", conflicts_with = "real_time")]
+    #[arg(long, value_name = "MODEL")]
     pub(super) disk_model: Option<DiskModel>,
     /// Begin each run at this date, such as 2027-03-14 or `today` [default: a saved run's date;
     /// today for your own systems and commands, and 2026-01-01T00:00:00Z for others]
-    #[arg(long, value_parser = date, conflicts_with = "real_time")]
+    #[arg(long, value_parser = date)]
     pub(super) date: Option<Date>,
     /// Copy this file, or this directory/, out of the machines after each run; may be repeated
     #[arg(long = "output", value_name = "PATH", value_parser = output)]

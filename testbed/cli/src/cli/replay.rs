@@ -60,11 +60,8 @@ pub(super) struct ReplayFlags {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Save the run with the files of the nodes
-    #[arg(long = "keep", id = "keep", value_name = "WHAT", value_parser = ["data"])]
-    _keep: Option<String>,
-    /// `--keep data` sets this flag of version 0.4
-    #[arg(long, hide = true, default_value_if("keep", "data", "true"))]
-    keep_data: bool,
+    #[arg(long, value_name = "WHAT", value_parser = ["data"])]
+    keep: Option<String>,
     #[command(flatten)]
     output: ReportFlags,
     #[command(flatten)]
@@ -92,7 +89,7 @@ pub(super) fn run(host: Host, flags: &ReplayFlags) -> Result<ExitCode, Error> {
 
 fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error> {
     let inspection = &flags.inspection;
-    let keeps_data = flags.keep_data || inspection.until.is_some();
+    let keeps_data = flags.keep.is_some() || inspection.until.is_some();
     let source = Source::open(host, &flags.scenario, &flags.selection)?;
     let selection = &source.selection;
     let selected = selection.system(host, &OutputFlags { out: flags.out.clone(), keeps_data })?;

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use checker::text::counted;
-use clap::{Args, ValueEnum as _};
+use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use search::batch::{RunnerConfig, run_until_error};
 use search::pool;
@@ -29,20 +29,20 @@ use self::agenda::Agenda;
 use super::backend::backends;
 use super::report::{ReportFlags, unless_failed};
 use super::seeds::SeedFlags;
-use super::selection::{MemoryLimit, OutputFlags, Selection, fault_name, here};
+use super::selection::{MemoryLimit, OutputFlags, Selection, here};
 use super::{Host, print, runs_dir};
 
 /// Flags of `run`.
 #[derive(Debug, Args)]
 pub(super) struct Flags {
-    /// In version 0.4, a suite could not take the place of a scenario
-    #[arg(long, hide = true)]
+    /// The suite that stands in place of the scenarios.
+    #[arg(skip)]
     suite: Option<Suite>,
     /// Print every check as a matrix, of 100 seeds of each scenario
     #[arg(long, hide = true)]
     matrix: bool,
     /// Run the scenario `random` with only these faults, such as partition,pause
-    #[arg(long, alias = "nemesis", value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
     #[command(flatten)]
     run: RunFlags,
@@ -61,18 +61,20 @@ pub(super) struct RunFlags {
     #[command(flatten)]
     pub(super) report: ReportFlags,
     /// Also save the runs that pass (all), and the files of their nodes (data)
-    #[arg(long = "keep", id = "keep", value_name = "WHAT", value_parser = ["all", "data"])]
-    _keep: Option<String>,
-    // `--keep` sets these two flags of version 0.4.
-    #[arg(long, hide = true, default_value_if("keep", "all", "true"))]
-    keep_all: bool,
-    #[arg(long, hide = true, default_value_if("keep", "data", "true"))]
-    keep_data: bool,
+    #[arg(long, value_name = "WHAT")]
+    keep: Option<Keep>,
     /// Save the runs and their reports in this directory [default: runs]
     #[arg(long, value_name = "DIR")]
     pub(super) out: Option<PathBuf>,
     #[command(flatten)]
     limit: MemoryLimit,
+}
+
+/// What is saved of the runs that pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Keep {
+    All,
+    Data,
 }
 
 impl RunFlags {
@@ -146,7 +148,8 @@ fn findings_or_scenarios(
 /// Runs the named scenarios, or else the suite.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
     let selection = &flags.selection;
-    let output = OutputFlags { out: flags.run.out.clone(), keeps_data: flags.run.keep_data };
+    let keeps_data = flags.run.keep == Some(Keep::Data);
+    let output = OutputFlags { out: flags.run.out.clone(), keeps_data };
     let systems = selection.systems(host, &output)?;
     let backend = backends(host).choose(selection, &systems)?;
     execute(host, Agenda::new(host, named, flags, &systems, &*backend)?)
@@ -224,7 +227,7 @@ fn runner_config(
 
     RunnerConfig {
         jobs: pool::jobs(backend, flags.run.jobs),
-        keep_all: flags.run.keep_all || flags.run.keep_data || has_single_run,
+        keep_all: flags.run.keep.is_some() || has_single_run,
         again: Reproduction::on(backend, &out),
         out: Some(out),
     }

@@ -15,7 +15,7 @@ use testbed::problem::listed;
 use testbed::run::variables::{self, DOT_ENV};
 use testbed::secrets;
 use testbed::spec::scenario::{
-    PeriodicFault, Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
+    Scenario, ScenarioFile, SystemUnderTest, is_harmless_setting, suite,
 };
 use testbed::spec::system::{SHIPPED, Suite, System};
 use testbed::units::ByteSize;
@@ -46,7 +46,7 @@ pub(super) struct Selection {
     pub(super) backend: Option<String>,
     /// Use these variants of the system, or `all` [default: the one that the scenario names, and
     /// any for which its file has expectations]
-    #[arg(long, alias = "fencing", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(super) variant: Vec<String>,
     /// Set a parameter of the system; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
@@ -79,24 +79,15 @@ pub(super) struct Selection {
     pub(super) program: ProgramFlags,
 }
 
-/// Hides the flags for real time, in a command that repeats runs. The command still parses them, so
-/// that its error can say why they do not apply.
-pub(super) fn hide_real_time(flag: Arg) -> Arg {
-    match flag.get_long() {
-        Some("real-time" | "backend") => flag.hide(true),
-        _ => flag,
-    }
+/// Hides `--backend` in a command that repeats runs. The command still parses it, so that its error
+/// can say why real time does not apply.
+pub(super) fn hide_backend(flag: Arg) -> Arg {
+    if flag.get_long() == Some("backend") { flag.hide(true) } else { flag }
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as nodes=5")?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-/// Reads the name of a fault. The spellings of Maelstrom and of version 0.4 work, too.
-#[expect(clippy::unnecessary_wraps, reason = "clap needs a Result")]
-pub(super) fn fault_name(text: &str) -> Result<String, !> {
-    Ok(PeriodicFault::from_str(text, false).map_or_else(|_| text.to_owned(), PeriodicFault::name))
 }
 
 /// Whether a shell gives its programs a variable of this name as it has got it.

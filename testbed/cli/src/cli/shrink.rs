@@ -49,7 +49,7 @@ pub(super) struct ShrinkFlags {
     ///
     /// The default is the run's main failure: a violated check, or else a crash or another error,
     /// or else a check without a verdict.
-    #[arg(long, alias = "guarantee", value_name = "NAME")]
+    #[arg(long, value_name = "NAME")]
     check: Option<String>,
     /// Write the finding to this directory, or only its scenario to a file *.toml
     ///

@@ -29,7 +29,7 @@ use testbed::workload::WorkloadKind;
 use self::terminal::Terminal;
 use super::backend::{Inspection, backends};
 use super::report::ReportFlags;
-use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection, fault_name, here};
+use super::selection::{MemoryLimit, OutputFlags, SelectedSystem, Selection, here};
 use super::{Host, names, parse_flags, print, program, runs_dir, seeds};
 
 /// Flags of `soak`.
@@ -59,7 +59,7 @@ pub(super) struct SoakFlags {
     /// Inject only these faults, such as partition,pause
     ///
     /// The default is all that the system tolerates.
-    #[arg(long, alias = "nemesis", value_name = "FAULTS", value_delimiter = ',', value_parser = fault_name)]
+    #[arg(long, value_name = "FAULTS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
     /// Only try the crash points of the system, or of one scenario, and then stop
     #[arg(long)]
@@ -73,7 +73,7 @@ pub(super) struct SoakFlags {
     #[arg(long, value_name = "K/N", default_value = "0/1")]
     slice: Slice,
     /// Begin with this seed [default: a random one]
-    #[arg(long = "seed", alias = "start", value_name = "N")]
+    #[arg(long = "seed", value_name = "N")]
     start: Option<u64>,
     /// Save runs with an `unexpected` verdict, or all runs in which a check is `violated`
     #[arg(long, value_name = "unexpected|violated", default_value = "unexpected")]

@@ -74,7 +74,7 @@ fn missing_virtual_time_is_an_error() {
     let site = runner();
     site.write("deny.py", include_str!("../files/deny.py"));
 
-    let prefix = "INPUT_COMMAND='run no-faults -- true --real-time' python3 deny.py errno";
+    let prefix = "INPUT_COMMAND='run no-faults -- true --backend real' python3 deny.py errno";
     step(&site, prefix, "run").assert(2, &["ptrace"]);
     let summary = fs::read_to_string(site.path("summary")).unwrap();
     assert!(summary.contains("seccomp") && summary.contains("pass --backend real"), "{summary}");

@@ -264,7 +264,8 @@ fn null_is_an_empty_list() {
 
     // Only a run that begins with a read sees the empty list, so there are several seeds.
     let test = "test -w broadcast --node-count 1 --time-limit 2 --rate 10 --bin ./null_list.py";
-    site.line(&format!("{test} --seeds 1..16 --log-net-recv")).assert(0, &[r#""messages": null"#]);
+    site.line(&format!("{test} --seed 1 --runs 16 --log-net-recv"))
+        .assert(0, &[r#""messages": null"#]);
 }
 
 /// The command line of `test` for the store with a flaw at every node.

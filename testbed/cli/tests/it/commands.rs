@@ -38,7 +38,7 @@ fn shell(site: &Site, flags: &str, script: &str) -> Ended {
 
 /// Soaks until the first failure, and checks its finding. With the flags of `fix`, that must pass.
 fn find_and_fix(site: &Site, flags: &str, parts: &[&str], fix: &str) {
-    let soak = site.line(&format!("soak -j 1 --start 1 --runs 60 --fail-fast {flags}"));
+    let soak = site.line(&format!("soak -j 1 --seed 1 --runs 60 --fail-fast {flags}"));
     soak.fails(&["exit_code"], parts);
 
     let finding = soak.after("test a fix: splitbrain run ");
@@ -125,7 +125,7 @@ fn command_that_meets_no_fault_is_inconclusive() {
     // As the load, it is repeated until the fault comes.
     site.line("run late.toml -s store.toml -- ./test.sh").assert(0, &[]);
     site.line("run late.toml -s store.toml -- sleep 6").explains(3, &[]);
-    site.line("soak -s store.toml --runs 3 --start 1 -- true").explains(3, &[]);
+    site.line("soak -s store.toml --runs 3 --seed 1 -- true").explains(3, &[]);
 
     // A pid file, a log and a request to the wrong address are no use of the system.
     let noise = "echo $$ > pid; redis-cli ping 2>&1 | tee log; sleep 6";
@@ -138,7 +138,7 @@ fn faults_meet_a_short_test() {
     let site = store();
     let flags = "-s store.toml --set durable=no --judge throughout -- ./test.sh";
     find_and_fix(&site, flags, &["an element is lost"], "--set durable=yes");
-    site.line("soak -s store.toml --runs 8 --start 1 --judge throughout -- ./test.sh")
+    site.line("soak -s store.toml --runs 8 --seed 1 --judge throughout -- ./test.sh")
         .assert(0, &[]);
 }
 
@@ -215,7 +215,7 @@ fn race_with_a_timer_gets_a_seed() {
     site.write("test.py", &format!("{test}assert time() < end"));
 
     site.line("run no-faults --seed 1 -- python3 -S test.py").assert(0, &[]);
-    site.line("soak --start 1 --runs 60 --fail-fast --shrink 0 -- python3 -S test.py")
+    site.line("soak --seed 1 --runs 60 --fail-fast --shrink 0 -- python3 -S test.py")
         .fails(&["exit_code"], &[]);
 }
 
@@ -245,7 +245,7 @@ fn thread_is_overtaken_by_one_that_it_wakes() {
     site.write("x.c", program);
     site.privileged_shell("cc x.c").assert(0, &[]);
 
-    let soak = "soak --start 1 --fail-fast --shrink 0";
+    let soak = "soak --seed 1 --fail-fast --shrink 0";
     site.line(&format!("{soak} --runs 100 -- ./a.out 1")).fails(&["exit_code"], &[]);
     site.line(&format!("{soak} --runs 20 --out fixed -- ./a.out 500")).assert(0, &[]);
 }

@@ -207,7 +207,7 @@ fn local_injects_its_faults() {
 fn virtual_injects_its_faults() {
     for suite in [Suite::new(&Virtual::default(), "register", None), Suite::torn_write("register")]
     {
-        assert_eq!(suite.missing("--system system.toml --backend virtual --keep-all"), [].into());
+        assert_eq!(suite.missing("--system system.toml --backend virtual --keep all"), [].into());
     }
 }
 
@@ -222,7 +222,7 @@ fn plain_injects_its_faults() {
 #[ignore = "long, needs virtual time"]
 fn stdio_injects_its_faults_in_virtual_time() {
     for suite in [Suite::new(&stdio(true), "echo", None), Suite::torn_write("echo")] {
-        assert_eq!(suite.missing("--bin ./observer.py --keep-all"), [].into());
+        assert_eq!(suite.missing("--bin ./observer.py --keep all"), [].into());
     }
 }
 
@@ -230,7 +230,7 @@ fn stdio_injects_its_faults_in_virtual_time() {
 #[ignore = "long, needs Python"]
 fn stdio_injects_its_faults_in_real_time() {
     let suite = Suite::new(&stdio(false), "echo", None);
-    assert_eq!(suite.missing("--bin ./observer.py --real-time"), [].into());
+    assert_eq!(suite.missing("--bin ./observer.py --backend real"), [].into());
 }
 
 #[test]

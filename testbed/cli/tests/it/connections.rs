@@ -40,7 +40,7 @@ fn observe(site: &Site, faults: &[&str], flags: &str) -> Ended {
 
     let head = "name = 'x'\nworkload = { duration = '9s', clients = 1, min_ok = 1 }";
     site.write("x.toml", &[&[head], faults].concat().join("\n[[fault]]\n"));
-    site.line(&format!("run x.toml -s app.toml --seed 1 --keep-all {flags}"))
+    site.line(&format!("run x.toml -s app.toml --seed 1 --keep all {flags}"))
 }
 
 fn observations(log: &str) -> Vec<&str> {
@@ -121,12 +121,12 @@ fn faults_at_steps_are_valid_and_tolerated() {
 }
 
 /// Runs a named scenario on the application with a bug, and on the correct one.
-fn shows(scenario: &str, bug: &str, seeds: &str) {
+fn shows(scenario: &str, bug: &str, runs: u32) {
     let site = Site::new();
     site.write("jobs.py", include_str!("../files/jobs.py"));
     site.write("jobs.toml", JOBS);
 
-    let run = format!("run {scenario} -s jobs.toml --seeds {seeds}");
+    let run = format!("run {scenario} -s jobs.toml --runs {runs}");
     site.line(&format!("{run} --set bug={bug}")).fails(&["no_lost_write"], &[]);
     site.line(&run).assert(0, &[]);
 }
@@ -134,13 +134,13 @@ fn shows(scenario: &str, bug: &str, seeds: &str) {
 #[test]
 #[ignore = "long, needs servers"]
 fn lost_reply_shows_a_retry_that_is_not_idempotent() {
-    shows("lost-reply", "repeats-effect", "1..1");
+    shows("lost-reply", "repeats-effect", 1);
 }
 
 #[test]
 #[ignore = "nightly, needs servers"]
 fn other_scenarios_of_applications_show_their_bugs() {
-    shows("connection-reset", "ignores-error", "1..3");
-    shows("held-request", "trusts-timing", "1..3");
-    shows("worker-killed -w set", "acknowledges-first", "1..3");
+    shows("connection-reset", "ignores-error", 3);
+    shows("held-request", "trusts-timing", 3);
+    shows("worker-killed -w set", "acknowledges-first", 3);
 }

@@ -23,7 +23,7 @@ fn with_flaw(site: &Site, command: &str, flaw: &str) -> Ended {
 /// Tries crash points until the first failure, and replays it.
 fn finds(scenario: &str, flaw: &str, parts: &[&str]) {
     let site = site("");
-    let soak = format!("soak {scenario} --crash-points --start 1 --runs 150 --jobs 1 --fail-fast");
+    let soak = format!("soak {scenario} --crash-points --seed 1 --runs 150 --jobs 1 --fail-fast");
     let found = with_flaw(&site, &soak, flaw);
     found.assert(1, parts);
     site.line(found.after("replay: ")).assert(1, &[]);
@@ -50,7 +50,7 @@ fn finds_a_flaw_of_a_compaction() {
 #[test]
 #[ignore = "nightly, needs virtual time"]
 fn correct_store_passes_every_point_under_the_strictest_model() {
-    let ended = with_flaw(&site(""), "soak --crash-points --start 1 --disk-model strict", "none");
+    let ended = with_flaw(&site(""), "soak --crash-points --seed 1 --disk-model strict", "none");
     ended.assert(0, &[]);
 
     let (fired, listed) = ended.after("crash points").trim().split_once(" of ").unwrap();
@@ -61,7 +61,7 @@ fn correct_store_passes_every_point_under_the_strictest_model() {
 #[ignore = "long, needs virtual time"]
 fn failure_under_a_stricter_model_counts_only_with_the_flag() {
     let fault = "[[fault]]\npoint = { before = 'sync', nth = 2 }\npower_loss = 'all'";
-    let soak = "soak x.toml --start 1 --runs 30 --jobs 1";
+    let soak = "soak x.toml --seed 1 --runs 30 --jobs 1";
     with_flaw(&site(fault), soak, "none").assert(0, &["and strict in", "30 runs"]);
 
     for (flaw, model) in [("trusts-size", "writeback"), ("no-directory-sync", "strict")] {
@@ -69,8 +69,8 @@ fn failure_under_a_stricter_model_counts_only_with_the_flag() {
         let flag = format!("--disk-model {model}");
         let ended = with_flaw(&site, soak, flaw);
         ended.assert(0, &[&flag, "under the disk model journaled"]);
-        site.line("merge runs/soak --out all").assert(0, &[&flag]);
-        site.line("merge all").assert(0, &[&flag]);
+        site.line("check runs/soak --out all").assert(0, &[&flag]);
+        site.line("check all").assert(0, &[&flag]);
 
         let replay = ended.after("replay: ");
         site.line(replay).assert(1, &[]);
@@ -131,7 +131,7 @@ fn failure_that_needs_no_stricter_model_counts() {
     );
     site.script("journal.py", include_str!("../nodes/journal.py"));
 
-    let soak = "soak x.toml --runs 60 --fail-fast --shrink 0 --start 1 -w set";
+    let soak = "soak x.toml --runs 60 --fail-fast --shrink 0 --seed 1 -w set";
     let ended = site.line(&format!("{soak} --bin ./journal.py -- no-sync"));
     ended.fails(&["no_lost_write"], &[]);
     let replay = ended.after("test a fix: ").replacen(" run ", " replay ", 1);

@@ -42,7 +42,7 @@ fn own_workload_takes_part_in_every_command() {
     let failed = site.line(&format!("run {flags} --seed 1 -- torn-read"));
     failed.fails(&["modest"], &["too rich"]);
     assert!(fs::read_to_string(site.path(failed.after("report: "))).unwrap().contains("too rich"));
-    site.line(&format!("shrink {flags} --guarantee modest --runs 8 -- torn-read")).assert(0, &[]);
+    site.line(&format!("shrink {flags} --check modest --runs 8 -- torn-read")).assert(0, &[]);
 
     let soak = site.line(&format!("soak {flags} --runs 1 -- torn-read"));
     soak.fails(&["modest"], &["FAILURE 1: modest", "shrunk to"]);
@@ -131,7 +131,7 @@ fn misspelt_expectation_is_answered_with_the_own_checks() {
     write_workload(&site, GENERATOR, CHECK);
     site.write("x.toml", "name = 'x'\nworkload.kind = 'mine.toml'\nexpect.modset = 'holds'");
 
-    site.line(&format!("run x.toml -w mine.toml {NODE} --real-time")).explains(2, &[]);
+    site.line(&format!("run x.toml -w mine.toml {NODE} --backend real")).explains(2, &[]);
 }
 
 #[test]

@@ -114,13 +114,14 @@ never_fails = """if grep -q '"outcome":"fail"'
 #[ignore = "long, needs databases"]
 fn wrong_password_and_missing_build_are_named() {
     let site = Site::new();
-    let file = site.line("show postgres").text.replace("all all all trust", "all all all password");
+    let file =
+        site.line("explain postgres").text.replace("all all all trust", "all all all password");
     site.write("x.toml", &format!("start_timeout = '5s'\n{file}"));
 
     site.line("run no-faults -s x.toml").explains(2, &["`password`"]);
     site.line("run no-faults -s postgres --set program=/no/postgres")
         .assert(2, &["postgres is not installed", "the parameter `program`"]);
-    site.line("list").assert(0, &["installed: postgres", "MariaDB"]);
+    site.line("explain systems").assert(0, &["installed: postgres", "MariaDB"]);
 }
 
 #[test]
@@ -131,7 +132,7 @@ fn example_workload_finds_write_skew() {
     site.write("seats.toml", include_str!("../../../../examples/workload/seats.toml"));
     site.write("rush.toml", include_str!("../../../../examples/workload/rush.toml"));
 
-    site.line("run rush.toml -w seats.toml -s postgres:repeatable-read --seeds 1..3")
+    site.line("run rush.toml -w seats.toml -s postgres:repeatable-read --runs 3")
         .fails(&["not_overbooked"], &["bookings"]);
     site.line("run rush.toml -w seats.toml -s postgres:serializable")
         .assert(0, &["not_overbooked"]);

@@ -80,7 +80,7 @@ fn bbolt_survives_a_torn_creation_only_under_another_name() {
     let site = site_with("bbolt");
     site.write("x.toml", include_str!("../../../../examples/engines/torn-creation.toml"));
 
-    let run = "run x.toml --seeds 1..5 --bin ./bbolt";
+    let run = "run x.toml --runs 5 --bin ./bbolt";
     site.line(run).assert(0, &[]);
     site.line(&format!("{run} -- -create-in-place")).assert(1, &[]);
 }
@@ -93,7 +93,7 @@ fn rocksdb_survives_a_torn_manifest_unless_it_ends_in_zeros() {
     site.write("x.toml", include_str!("../../../../examples/engines/torn-manifest.toml"));
 
     let run = |model| {
-        site.line(&format!("run x.toml --seeds 1..40 --disk-model {model} --bin ./rocksdb -- sync"))
+        site.line(&format!("run x.toml --runs 40 --disk-model {model} --bin ./rocksdb -- sync"))
     };
     run("journaled").assert(0, &[]);
     run("writeback").assert(1, &["MANIFEST"]);

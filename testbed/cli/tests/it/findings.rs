@@ -37,12 +37,12 @@ fn checkout_with_finding() -> Site {
     let first = Site::new();
     first.script("node.sh", NODE);
     first.write("x.toml", SCENARIO);
-    let mut soak = first.command(&["soak", "x.toml", "--start=1", "--runs=3", "--jobs=1", "--bin"]);
+    let mut soak = first.command(&["soak", "x.toml", "--seed=1", "--runs=3", "--jobs=1", "--bin"]);
     let soaked = soak.arg(first.path("node.sh")).env("SERVICE_LOGIN", SECRET).output().unwrap();
     assert_eq!(soaked.status.code(), Some(1), "{soaked:?}");
 
     // Repeats are counted, but get no directory.
-    first.line("merge runs/soak --out all --json").assert(1, &["\"runs\": 3"]);
+    first.line("check runs/soak --out all --json").assert(1, &["\"runs\": 3"]);
     assert_eq!(fs::read_dir(first.path("all/found")).unwrap().count(), 1);
 
     let dir = first.path("").components().as_path().display().to_string();

@@ -72,10 +72,10 @@ fn violation_exits_with_1_and_prints_its_evidence() {
 #[test]
 fn unknown_verdict_exits_with_3_unless_there_is_a_violation() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
-    let output = checker(&["check", &stale, "--guarantee", "quorum-durability"]);
+    let output = checker(&["check", &stale, "--check", "quorum-durability"]);
     assert_eq!(code(&output), Some(3), "{output:?}");
 
-    let both = ["check", &stale, "--guarantee", "quorum_durability", "--guarantee", "linearizable"];
+    let both = ["check", &stale, "--check", "quorum_durability", "--check", "linearizable"];
     assert_eq!(code(&checker(&both)), Some(1));
     assert_eq!(code(&checker(&["check", &stale, "missing.jsonl"])), Some(1));
 }
@@ -91,8 +91,7 @@ fn events_are_found_beside_the_history_and_by_name() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let beside = file(&dir, "history.jsonl", &fs::read_to_string(history).expect("the history"));
     file(&dir, "events.jsonl", &fs::read_to_string(events).expect("the events"));
-    let output =
-        checker(&["check", &beside.display().to_string(), "--guarantee", "quorum_durability"]);
+    let output = checker(&["check", &beside.display().to_string(), "--check", "quorum_durability"]);
     assert_eq!(code(&output), Some(1), "{output:?}");
 }
 
@@ -101,24 +100,24 @@ fn report_is_written_for_a_cut_history_and_refused_without_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let cut = file(&dir, "cut.jsonl", &format!("{INVOKE}\n{OK}\n{}", &INVOKE[..40]));
     let page = dir.path().join("page.html").display().to_string();
-    let output = checker(&["report", &cut.display().to_string(), "-o", &page]);
-    assert_eq!(code(&output), Some(0), "{output:?}");
+    let output = checker(&["check", &cut.display().to_string(), "-o", &page]);
+    assert_eq!(code(&output), Some(2), "{output:?}");
     assert!(text(&output.stderr).contains("line 3:"));
     assert!(fs::read_to_string(&page).expect("the page").contains("line 3:"));
 
-    let output = checker(&["report", "no-such-file.jsonl", "-o", &page]);
+    let output = checker(&["check", "no-such-file.jsonl", "-o", &page]);
     assert_eq!(code(&output), Some(2), "{output:?}");
 
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
-    let output = checker(&["report", &stale, "--format", "svg", "-o", &page]);
-    assert_eq!(code(&output), Some(2), "{output:?}");
+    let output = checker(&["check", &stale, "-o", &page.replace(".html", ".svg")]);
+    assert_eq!(code(&output), Some(1), "{output:?}");
     assert_reason(&text(&output.stderr));
 }
 
 #[test]
 fn json_is_for_machines() {
     let stale = testdata("linearizable.violated.a_stale_read.jsonl");
-    let output = checker(&["check", &stale, "--json", "--guarantee", "linearizable"]);
+    let output = checker(&["check", &stale, "--json", "--check", "linearizable"]);
     assert_eq!(code(&output), Some(1));
 
     let value: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON object");
@@ -131,7 +130,7 @@ fn json_is_for_machines() {
 
 #[test]
 fn an_unknown_guarantee_is_answered_with_the_allowed_ones() {
-    let output = checker(&["check", "history.jsonl", "--guarantee", "serializable"]);
+    let output = checker(&["check", "history.jsonl", "--check", "serializable"]);
     assert_eq!(code(&output), Some(2));
     assert_reason(&text(&output.stderr));
 }
@@ -318,7 +317,7 @@ fn node_events_that_only_look_impossible_are_read() {
     file(&dir, "events.jsonl", &node_events(&lines));
 
     let path = history.display().to_string();
-    let output = checker(&["check", &path, "--guarantee", "linearizable"]);
+    let output = checker(&["check", &path, "--check", "linearizable"]);
     assert!(text(&output.stdout).contains("6 node events"), "{output:?}");
 }
 

@@ -45,7 +45,7 @@ fn each_workload_runs_with_its_own_promises() {
 #[ignore = "nightly, needs virtual time"]
 fn soak_takes_turns_and_passes_only_with_all_workloads() {
     let site = site();
-    let soak = |flags| site.line(&format!("soak brief.toml -s api.toml -j 1 --start 1 {flags}"));
+    let soak = |flags| site.line(&format!("soak brief.toml -s api.toml -j 1 --seed 1 {flags}"));
     soak("--runs 2").explains(3, &["g-counter"]);
     soak("--runs 3").assert(0, &["set, in 1 run"]);
 

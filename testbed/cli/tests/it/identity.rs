@@ -41,14 +41,14 @@ fn silent_crashes_are_told_apart_by_their_instructions() {
         site.write(&format!("{bug}.toml"), &format!("name = 'x'\ncluster.bug = {bug}"));
     }
 
-    site.line("soak 1.toml 2.toml 3.toml 4.toml -s db.toml --start 1 --runs 8 -j 1 -- sleep 2")
+    site.line("soak 1.toml 2.toml 3.toml 4.toml -s db.toml --seed 1 --runs 8 -j 1 -- sleep 2")
         .fails(&["node_stopped"], &[]);
     assert_eq!(found(&site).len(), 4, "{:?}", found(&site));
 
     // Regression: in a static program, all calls of `abort` had the name of the C library's code.
     for flags in ["-static", "-static -s"] {
         site.shell(&format!("rm -r runs && cc {flags} -o db db.c")).assert(0, &[]);
-        site.line("soak 3.toml 4.toml -s db.toml --start 1 --runs 2 -j 1 --shrink 0 -- sleep 2")
+        site.line("soak 3.toml 4.toml -s db.toml --seed 1 --runs 2 -j 1 --shrink 0 -- sleep 2")
             .fails(&["node_stopped"], &[]);
         assert_eq!(found(&site).len(), 2, "{flags}: {:?}", found(&site));
     }
@@ -158,7 +158,7 @@ fn failure_names_the_calls_that_were_denied() {
 fn aborted_run_keeps_its_logs_and_ends_no_soak() {
     let site = Site::new();
     site.write("test.sh", "[ $SPLITBRAIN_SEED != 2 ] || { echo evidence; exit 127; }");
-    for (command, runs) in [("run --seed 2", ""), ("soak --start 1 --runs 4 -j 1", "4 runs")] {
+    for (command, runs) in [("run --seed 2", ""), ("soak --seed 1 --runs 4 -j 1", "4 runs")] {
         let ended = site.line(&format!("{command} no-faults -- sh test.sh"));
         ended.assert(2, &[runs]);
         site.shell(&format!("grep -r evidence {}/logs", ended.after("the logs are in ")))

@@ -16,17 +16,17 @@ fn no_file_is_overwritten() {
     site.line("init --example shop").assert(2, &[]);
     assert!(!site.path("web.py").exists());
 
-    site.line("init -o other.toml").assert(0, &["soak -s other.toml"]);
-    for file in ["system.toml", "system.schema.json"] {
-        assert_eq!(fs::read_to_string(site.path(file)).unwrap(), "mine");
-    }
+    assert_eq!(fs::read_to_string(site.path("system.toml")).unwrap(), "mine");
+
+    fs::remove_file(site.path("system.toml")).unwrap();
+    site.line("init").assert(0, &[]);
+    assert_eq!(fs::read_to_string(site.path("system.schema.json")).unwrap(), "mine");
 }
 
 #[test]
 fn compose_file_gets_the_command_that_tests_it() {
     let site = Site::new();
     site.write("compose.yaml", "");
-    site.line("init compose.yaml").explains(2, &["soak -s compose.yaml"]);
     site.line("init").assert(0, &["soak -s compose.yaml"]);
 }
 

@@ -79,11 +79,11 @@ fn correct_nodes_pass_every_workload() {
 fn correct_nodes_pass_in_real_time() {
     let site = site();
     let flags = "--node-count 3 --time-limit 8 --rate 30 --nemesis partition,pause,kill \
-                 --nemesis-interval 2 --seed 1 --strict --real-time";
+                 --nemesis-interval 2 --seed 1 --strict --backend real";
     let examples = [("lin-kv", "raft"), ("broadcast", "broadcast"), ("g-counter", "g_counter")]
         .map(|(workload, node)| format!("test -w {workload} --bin ./{node}.py {flags}"));
     let others = ["echo", "kafka", "txn-list-append"]
-        .map(|workload| test(workload, "", "--strict --real-time"));
+        .map(|workload| test(workload, "", "--strict --backend real"));
 
     std::thread::scope(|scope| {
         for line in examples.iter().chain(&others) {
@@ -98,7 +98,7 @@ fn correct_nodes_pass_in_real_time() {
 fn overloaded_machine_excuses_a_missed_limit_but_no_wrong_answer() {
     let site = site();
     let starved = |bug| {
-        let flags = "--real-time --time-limit 12 --rate 300 --nemesis kill --nemesis-interval 2 \
+        let flags = "--backend real --time-limit 12 --rate 300 --nemesis kill --nemesis-interval 2 \
                      --availability total";
         // The run shares one processor with a loop that has a much higher priority.
         site.shell(&format!(
@@ -160,7 +160,7 @@ fn stricter_checks_count_only_with_strict() {
 #[ignore = "nightly, needs virtual time"]
 fn node_that_never_converges_is_seen_in_every_seed() {
     let ended =
-        site().line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seeds 1..8"));
+        site().line(&test("g-set", "deaf", "--rate 10").replace("--seed 1", "--seed 1 --runs 8"));
     ended.fails(
         &["no_lost_element"],
         &["all_nodes_converge is violated in 8 of 8", "n1 never returned", "did reach n1"],
@@ -203,7 +203,7 @@ fn examples_pass_the_common_suite() {
         .assert(0, &["leader-killed", "left out: leader-disk-full"]);
     for (node, workload) in [("broadcast", "broadcast"), ("g_counter", "g-counter")] {
         site.line(&format!(
-            "run random all-killed stop-each --bin ./{node}.py -w {workload} --seeds 1..2"
+            "run random all-killed stop-each --bin ./{node}.py -w {workload} --runs 2"
         ))
         .assert(0, &[]);
     }

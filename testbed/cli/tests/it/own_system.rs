@@ -71,7 +71,7 @@ fn violation_names_a_command_and_a_page_that_work_with_odd_file_names() {
 /// Regression: the exit code was 0.
 #[test]
 fn output_that_cannot_be_written_is_an_error() {
-    for arguments in [&["show", "etcd"][..], &["list"], &["explain"]] {
+    for arguments in [&["explain", "etcd"][..], &["explain", "systems"], &["explain"]] {
         let site = Site::new();
         let full = std::fs::File::create("/dev/full").unwrap();
         let output = site.command(arguments).stdout(full).output().unwrap();
@@ -137,10 +137,7 @@ fn wrong_file_is_refused_with_its_line() {
         ("[[disk]]\nsize = '1MiB'\n", &["toml:1: ", "[disk]"]),
         ("tolerates = ['fire']\n", &["toml:1: ", "fire", "partition"]),
         ("setup = 'echo {port}'\n", &["toml:1: ", "{port}", "first_ip"]),
-        ("groups = 2\nnodes = 4\n", &["toml:1: ", "sharding = {", "members = 2"]),
-        ("lists.a = { each = '', join = '', of_group = true }\n", &["toml:1: ", "of_shard"]),
         ("lists.a = { each = '', join = '', of_shard = true }\n", &["toml:1: ", "`sharding`"]),
-        ("setup = 'echo {group}'\n", &["toml:1: ", "{shard}"]),
         ("[files]\n'../x' = ''\n", &["toml:2: ", "../x"]),
     ] {
         site(&format!("{text}{SERVER}{CLIENT}"), "").run(&RUN).explains(2, parts);
@@ -186,7 +183,7 @@ fn crash_shows_its_message_and_the_run_keeps_system_file_and_data() {
     assert_eq!(kept("system.toml").unwrap(), system);
     assert!(kept("data/n1/x").is_err());
 
-    site.run(&[&RUN[..], &["--keep-data"]].concat()).assert(2, &[]);
+    site.run(&[&RUN[..], &["--keep=data"]].concat()).assert(2, &[]);
     assert_eq!(kept("data/n1/x").unwrap(), "n1\n");
 }
 

@@ -45,7 +45,7 @@ fn assert_same_verdicts(Program { source, flags, slower, bug, checks }: Program)
     let soak = |text: &str, runs: u32| {
         site.script("program", text);
         site.shell("rm -rf runs").assert(0, &[]);
-        site.line(&format!("soak random {flags} --start 1 --runs {runs} --fail-fast --shrink 0"))
+        site.line(&format!("soak random {flags} --seed 1 --runs {runs} --fail-fast --shrink 0"))
     };
 
     for factor in ["1", "30"] {
@@ -132,7 +132,7 @@ fn sentinel_with_its_default_timeout_recovers_and_loses_writes() {
     let system = "-s redis --set down_after_ms=30000";
     site.line(&format!("run leader-killed --seed 1 {system}")).assert(0, &[]);
 
-    let faults = "--set can_lose=0 -w set --faults partition --start 1 --runs 2";
+    let faults = "--set can_lose=0 -w set --faults partition --seed 1 --runs 2";
     let soak = site.line(&format!("soak random {system} {faults}"));
     assert!(soak.failed_checks.contains(&"no_lost_write".to_owned()), "{}", soak.text);
 }
@@ -150,7 +150,7 @@ fn command_meets_the_slow_failover_of_a_service() {
     site.write("test.sh", "for round in 1 2 3 4; do redis-cli -h db-1 ping; done; sleep 15");
 
     let flags = "-s app.toml --set db.down_after_ms=10000 --faults pause --runs 1";
-    let soak = |seed| site.line(&format!("soak {flags} --start {seed} --out {seed} -- sh test.sh"));
+    let soak = |seed| site.line(&format!("soak {flags} --seed {seed} --out {seed} -- sh test.sh"));
 
     // One seed in five keeps the leader away. The others have only brief faults.
     soak(4).assert(0, &[]);

@@ -79,7 +79,7 @@ fn client_answers_again_after_a_power_loss_and_the_run_repeats() {
         "duration = '3s'\n[[fault]]\nat = '1s'\npower_loss = 'leader'\nfor = '1s'",
     );
     run(&site, "virtual").assert(0, &[]);
-    site.line("repeats s.toml --system x.toml --seeds 1..1").assert(0, &[]);
+    site.line("repeats s.toml --system x.toml --seed 1").assert(0, &[]);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn quiet_period_ends_early_only_on_request_and_after_a_recovery() {
             esac; done"#;
         let site = site(&format!("nodes = 1\n[variant.v]\nclient.run = '''{client}'''"), &scenario);
 
-        let ended = site.line("run s.toml --system x.toml --seed 1 --keep-all");
+        let ended = site.line("run s.toml --system x.toml --seed 1 --keep all");
         let events = fs::read_to_string(site.path("runs/s/x-v/1/events.jsonl")).unwrap();
         let healed = events.lines().find(|line| line.contains("\"healed\"")).expect(&ended.text);
         let healed: serde_json::Value = serde_json::from_str(healed).unwrap();

@@ -127,7 +127,7 @@ impl Site {
     /// Reads the report of a command that has just ended.
     fn report(&self, arguments: &[&str]) -> Option<Value> {
         let default = match *arguments.first()? {
-            "run" | "test" | "replay" | "merge" => "runs",
+            "run" | "test" | "replay" | "check" => "runs",
             "soak" => "runs/soak",
             _ => return None,
         };

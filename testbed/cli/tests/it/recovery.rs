@@ -171,7 +171,7 @@ fn attempts_during_an_outage_do_not_violate_progress() {
         mix = { get = 3, set = 94, cas = 3 }
         min_ok = 1",
     );
-    site.line(&format!("run x.toml {NODE} --seeds 1..4")).assert(0, &[]);
+    site.line(&format!("run x.toml {NODE} --runs 4")).assert(0, &[]);
 }
 
 /// Regression: the cluster never became ready, and with a probe `keeps_writes` was unknown.

@@ -37,7 +37,7 @@ fn site(server: &str) -> Site {
 fn printed_commands_replay_and_shrink_the_same_run() {
     let site = site(TICKS);
     let flags = "--system mine.toml:two --set word=tock --rate-factor 2 -w register";
-    let found = site.line(&format!("run short.toml {flags} --seeds 1..2 --out elsewhere"));
+    let found = site.line(&format!("run short.toml {flags} --runs 2 --out elsewhere"));
     found.fails(&["no_lost_write"], &["2 seeds in virtual time"]);
 
     let replayed = site.line(found.after("replay: "));
@@ -117,11 +117,11 @@ fn soaks_of_two_systems_merge_and_their_findings_replay() {
     let site = site(TICKS);
     fs::copy(site.path("mine.toml"), site.path("yours.toml")).unwrap();
     for name in ["mine", "yours"] {
-        let flags = format!("--system {name}.toml --start 1 --runs 1 --out {name}");
+        let flags = format!("--system {name}.toml --seed 1 --runs 1 --out {name}");
         site.line(&format!("soak short.toml {flags}")).fails(&["no_lost_write"], &["1 found"]);
     }
 
-    let merged = site.line("merge mine yours");
+    let merged = site.line("check mine yours");
     merged.assert(1, &["mine:one", "yours:one"]);
     let finding = format!("mine/found/{}/scenario.toml", merged.after(" mine/found/"));
     site.line(&format!("replay {finding} --system mine.toml"))
@@ -151,11 +151,10 @@ fn system_that_starts_only_in_real_time_needs_the_flag() {
 fn flags_that_exclude_virtual_time_are_refused() {
     for line in [
         "replay no-faults --seed 1 --system etcd --backend local",
-        "shrink random --system etcd --real-time",
-        "soak --system etcd --real-time --crash-points",
-        "run --system etcd --real-time --backend virtual",
+        "shrink random --system etcd --backend real",
+        "soak --system etcd --backend real --crash-points",
         "shrink random --system etcd,redis",
-        "up --system etcd --backend virtual",
+        "cluster up --system etcd --backend virtual",
     ] {
         Site::new().line(line).explains(2, &[]);
     }
@@ -164,7 +163,7 @@ fn flags_that_exclude_virtual_time_are_refused() {
 #[test]
 fn only_commands_that_obey_real_time_list_it() {
     for command in ["run", "test", "soak", "replay", "shrink", "repeats"] {
-        let help = Site::new().line(&format!("{command} --virtual-time --help"));
+        let help = Site::new().line(&format!("{command} --help"));
         help.assert(0, &[]);
 
         let obeys = ["run", "test", "soak"].contains(&command);
@@ -215,5 +214,5 @@ fn redis_has_a_leader_after_a_pause_of_its_failover() {
     let site = Site::new();
     site.write("x.toml", scenario);
 
-    site.line("run x.toml --system redis:plain --seeds 1..8").assert(0, &[]);
+    site.line("run x.toml --system redis:plain --runs 8").assert(0, &[]);
 }

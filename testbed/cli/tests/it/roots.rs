@@ -188,7 +188,7 @@ fn outputs_are_copied_out_and_nothing_else() {
     site.line("run --output html -- true").explains(2, &[]);
     site.shell("touch html/.splitbrain-output").assert(0, &[]);
 
-    site.line("run --seeds 1..2 --output cover.xml --output html -- sh -e test.sh").assert(0, &[]);
+    site.line("run --runs 2 --output cover.xml --output html -- sh -e test.sh").assert(0, &[]);
     assert_eq!(site.shell("cat cover.xml html/a/page html/mine").text, "new\nnew\nold\n");
     assert!(!site.path("other").exists() && !site.path("html/link").exists());
 

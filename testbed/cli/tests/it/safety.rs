@@ -19,7 +19,7 @@ client = { run = "sh client.sh", operations = ["echo"] }
 const CLIENT: &str =
     r#"exec sed -u 's/"type":"\([a-z]*\)"/"type":"\1_ok"/; s/msg_id/in_reply_to/'"#;
 
-const RUN: &str = "run fault.toml -s system.toml -w echo --seed 1 --keep-data --backend";
+const RUN: &str = "run fault.toml -s system.toml -w echo --seed 1 --keep data --backend";
 
 /// A site with the user's file `mine/data/keep`, which the system may change.
 fn site(setup: &str, fault: &str) -> Site {
@@ -124,7 +124,7 @@ fn saved_scenario_needs_the_flags_of_its_run_again() {
     site.write("check.sh", r#"echo '{"verdict":"holds"}'"#);
 
     let flags = "-s system.toml --set flags=-v -w own.toml";
-    site.line(&format!("run fault.toml {flags} --seed 1 --keep-all")).assert(0, &[]);
+    site.line(&format!("run fault.toml {flags} --seed 1 --keep all")).assert(0, &[]);
 
     let replay = "replay runs/fault.own/system/1/scenario.toml";
     site.line(&format!("{replay} {flags}")).assert(0, &[]);

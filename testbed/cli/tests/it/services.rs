@@ -52,7 +52,7 @@ fn power_loss_takes_what_a_service_has_not_synced_and_the_reports_name_it() {
 
     let loss = "the disk of db loses bytes";
     let fault = "power_loss = 'caller'\npoint = { after = 'write', node = 'db' }";
-    with_faults(&site, "run --keep-data", &[fault]).fails(&["no_lost_write"], &[loss]);
+    with_faults(&site, "run --keep data", &[fault]).fails(&["no_lost_write"], &[loss]);
 
     let kept = site.path("runs/x/mini/1");
     assert!(kept.join("data/db").is_dir());
@@ -120,7 +120,7 @@ fn service_that_does_not_come_back_fails_the_run() {
     }
 }
 
-const SOAK: &str = "soak -s mini.toml --start 1 --jobs 1 --fail-fast";
+const SOAK: &str = "soak -s mini.toml --seed 1 --jobs 1 --fail-fast";
 
 /// Regression: no fault hit the service, so a database that saves nothing passed.
 #[test]

@@ -25,7 +25,7 @@ const SCENARIO: &str = "name = 'x'\ncluster.nodes = 1\n\
                         [workload]\nkind = 'echo'\nduration = '1s'\nclients = 1\nmin_ok = 1";
 
 /// In real time nothing is shrunk, which keeps these tests short.
-const SOAK: &str = "soak x.toml --start 1 --real-time --junit junit.xml --bin ./node.py";
+const SOAK: &str = "soak x.toml --seed 1 --backend real --junit junit.xml --bin ./node.py";
 
 /// A wrong answer, which must stay text on every page.
 const MARKUP: &str = "<img/src=x>";
@@ -64,7 +64,7 @@ fn assert_agree(site: &Site, ended: &Ended, code: i32, headline: &str) {
 fn page_index_and_junit_agree_with_each_exit_code() {
     let site = site();
     let soak = |flags: &str| site.line(&format!("{SOAK} --runs 1 {flags}"));
-    let merge = |dirs: &str| site.line(&format!("merge {dirs} --junit junit.xml"));
+    let merge = |dirs: &str| site.line(&format!("check {dirs} --junit junit.xml"));
 
     assert_agree(&site, &soak(""), 0, "No failure was found in 1 run");
     assert_agree(&site, &soak("--resume"), 0, "No failure was found in 2 runs");
@@ -113,8 +113,8 @@ fn running_soak_is_no_pass_until_ctrl_c_ends_it() {
 fn reader_gets_from_a_moved_index_to_the_run_of_a_failure() {
     let site = site();
     site.line(&format!("{SOAK} --runs 1 --out runs/a#1 -- {MARKUP}")).fails(&["echo"], &[]);
-    site.line("run x.toml --seed 1 --real-time --bin ./node.py").assert(0, &[]);
-    site.line("merge runs/a#1").assert(1, &[]);
+    site.line("run x.toml --seed 1 --backend real --bin ./node.py").assert(0, &[]);
+    site.line("check runs/a#1").assert(1, &[]);
     fs::rename(site.path("runs"), site.path("moved")).unwrap();
 
     let mut browser = Chromium::start(&site.path("browser"));

@@ -58,7 +58,7 @@ fn probe_alone_finds_two_leaders_and_agrees_with_the_logs() {
     }
 
     let history = page.with_file_name("history.jsonl");
-    site.run(&["report", history.to_str().unwrap(), "-o", "again.html"]);
+    site.run(&["check", history.to_str().unwrap(), "-o", "again.html"]);
     for page in [page, site.path("again.html")] {
         let text = fs::read_to_string(page).unwrap();
         assert!(text.contains("n1 and n2 both claimed to lead") && text.contains("were asked"));

@@ -160,7 +160,7 @@ fn crash_without_gdb_names_its_function_and_what_to_install() {
 #[ignore = "long, needs virtual time"]
 fn finding_has_the_stacks_and_the_command_for_the_core() {
     let program = Program::faulty();
-    let ended = program.serve("./faulty crashes", "soak --start 1 --runs 2 --jobs 1 --out soak");
+    let ended = program.serve("./faulty crashes", "soak --seed 1 --runs 2 --jobs 1 --out soak");
     ended.fails(&["node_stopped"], &[&program.line("crashes")]);
     assert_eq!(program.shell("ls soak/found").lines().count(), 1);
     assert_eq!(program.shell("find . -name '*core*'"), "");

@@ -2,10 +2,9 @@
 //!
 //! Goal: the known results come out, nothing else is reported, and no process survives a run.
 
+use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
-
-use parking_lot::{Mutex, MutexGuard};
 
 use crate::program::{Site, processes, violates, wait_until};
 
@@ -13,9 +12,16 @@ const LOCAL: &str = "--backend=local";
 
 /// Lets one test at a time run its clusters. Some guarantees have time limits, which six clusters
 /// on two cores do not keep.
-pub(crate) fn alone() -> MutexGuard<'static, ()> {
-    static MACHINE: Mutex<()> = Mutex::new(());
-    MACHINE.lock()
+pub(crate) fn alone() -> File {
+    lock("machine")
+}
+
+/// Waits until no other test, in any process, holds the lock of this name.
+fn lock(name: &str) -> File {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name).with_extension("lock");
+    let file = File::create(path).unwrap();
+    file.lock().unwrap();
+    file
 }
 
 #[test]
@@ -91,8 +97,7 @@ fn our_store_keeps_its_promises_in_containers_in_further_scenarios() {
 /// Runs `docker/offline-images.sh` in the repository, or in a copy of it.
 pub(crate) fn offline_images(root: &Path, arguments: &[&str]) {
     // Two tests must not build the same images at once.
-    static IMAGES: Mutex<()> = Mutex::new(());
-    let _images = IMAGES.lock();
+    let _images = lock("images");
 
     let script = root.join("docker/offline-images.sh");
     let output = Command::new(script).args(arguments).output().unwrap();
@@ -129,10 +134,10 @@ fn cluster_stays_up_can_be_entered_and_ends() {
     up.assert(0, &["10.77.0.1"]);
 
     let number = up.text.split(' ').nth(1).unwrap();
-    let ping = ["exec", "--cluster", number, "redis-cli", "-h", "10.77.0.2", "ping"];
+    let ping = ["cluster", "exec", "--cluster", number, "redis-cli", "-h", "10.77.0.2", "ping"];
     site.run(&ping).assert(0, &["PONG"]);
 
-    site.run(&["down"]).assert(0, &[]);
+    site.run(&["cluster", "down"]).assert(0, &[]);
     site.run(&ping).assert(2, &[]);
 }
 

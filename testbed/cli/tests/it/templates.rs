@@ -54,7 +54,7 @@ fn commands_run_only_where_their_prefixes_allow() {
     );
 
     // A soak passes only if each command has started.
-    site.line("soak brief.toml --start 1 --runs 9 -j 1 -- suite").assert(0, &["4 a/finally_x"]);
+    site.line("soak brief.toml --seed 1 --runs 9 -j 1 -- suite").assert(0, &["4 a/finally_x"]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn soak_finds_a_lost_write_and_needs_every_command_to_pass() {
     let check = "test $(redis-cli -h n1 incrby count 0) -ge $(wc -l < acknowledged)";
     let site =
         site(&[("parallel_driver_add", driver), ("eventually_x", check), ("finally_x", check)], "");
-    let soak = |flags| site.line(&format!("soak -s db.toml --start 1 -j 1 {flags} -- suite"));
+    let soak = |flags| site.line(&format!("soak -s db.toml --seed 1 -j 1 {flags} -- suite"));
 
     soak("--runs 1").explains(3, &[]);
     soak("--runs 4").assert(0, &[]);

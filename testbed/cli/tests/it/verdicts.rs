@@ -13,7 +13,7 @@ use crate::program::Site;
 const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/verdicts");
 
 /// The commands that make the run of seed 1.
-const COMMANDS: [&str; 3] = ["run --seed 1", "replay --seed 1", "soak --start 1 --runs 1"];
+const COMMANDS: [&str; 3] = ["run --seed 1", "replay --seed 1", "soak --seed 1 --runs 1"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -268,7 +268,7 @@ fn every_broken_server_fails_with_a_restart_policy_and_beside_known_failures() {
 fn later_error_hides_no_failure() {
     let site = Site::new();
     site.write("x.sh", "[ $SPLITBRAIN_SEED = 1 ] && exit 1; exit 127");
-    for command in ["run --seeds 1..2", "soak --start 1 --runs 2"] {
+    for command in ["run --runs 2", "soak --seed 1 --runs 2"] {
         site.line(&format!("{command} no-faults -j 1 -- sh x.sh")).fails(&["exit_code"], &[]);
     }
 }
@@ -288,7 +288,7 @@ fn replay_of_a_run_in_real_time_is_no_pass() {
 fn soak_weighs_its_seeds_as_run_does() {
     let site = Site::new();
     let both = |last: u64, rest: &str| {
-        [format!("run --seeds 1..{last} {rest}"), format!("soak --start 1 --runs {last} {rest}")]
+        [format!("run --runs {last} {rest}"), format!("soak --seed 1 --runs {last} {rest}")]
     };
 
     site.write("saved.toml", "name = 'x'\nseed = 1\norigin = 'shrunk'");
@@ -304,17 +304,15 @@ fn soak_weighs_its_seeds_as_run_does() {
     }
 
     for start in [1, 51] {
-        site.line(&format!("soak known.toml --start {start} --runs 50 --out {start} -- true"))
+        site.line(&format!("soak known.toml --seed {start} --runs 50 --out {start} -- true"))
             .assert(0, &[]);
     }
-    site.line("merge 1 51").fails(&["exit_code"], &[]);
+    site.line("check 1 51").fails(&["exit_code"], &[]);
 
     // The failure of a finding counts, although its scenario allows it.
     install(&site, "never-syncs");
-    site.line(
-        "soak known-loss.toml --start 1 --runs 1 --keep violated --out kept --bin ./store.py",
-    )
-    .assert(1, &[]);
+    site.line("soak known-loss.toml --seed 1 --runs 1 --keep violated --out kept --bin ./store.py")
+        .assert(1, &[]);
     site.shell("mv kept/found/* bug").assert(0, &[]);
     assert_eq!(read(&site, "bug/verdict.json")["outcome"], "fail");
     for line in both(1, "bug/scenario.toml --bin ./store.py") {

@@ -80,7 +80,7 @@ fn every_outcome_has_its_reviewed_report() {
     for (flaw, line) in [
         ("none", "run no-faults --seed 1 -- ./test.sh"),
         ("fails", "run no-faults --seed 1 -- ./test.sh"),
-        ("none", "soak no-faults --start 1 --runs 1 -- ./test.sh"),
+        ("none", "soak no-faults --seed 1 --runs 1 -- ./test.sh"),
         ("never-syncs", "run known-loss.toml --seed 1 --system server.toml"),
         ("never-logs", "run point.toml --seed 1 --bin ./store.py"),
     ] {

@@ -30,7 +30,7 @@ pub(crate) fn site() -> Site {
 fn finds(workload: &str, bugs: &[(&str, &str)]) {
     let site = site();
     let flags = format!("{NODE} -w {workload}");
-    site.line(&format!("run calm.toml rough.toml {flags} --seeds 1..3")).assert(0, &[]);
+    site.line(&format!("run calm.toml rough.toml {flags} --runs 3")).assert(0, &[]);
 
     for (bug, sentence) in bugs {
         let run = |seed| site.line(&format!("run calm.toml {flags} --seed {seed} --json -- {bug}"));
@@ -119,7 +119,7 @@ fn lease_fails_on_the_wall_clock_and_passes_on_the_monotonic_clock() {
         });
         site.write("x.toml", &format!("{CALM}\nfault = [{}]", faults.join(", ")));
 
-        let line = format!("run x.toml {NODE} -w lock --seeds 1..3 --json");
+        let line = format!("run x.toml {NODE} -w lock --runs 3 --json");
         site.line(&line).assert(0, &[]);
         site.line(&format!("{line} -- wall-clock")).assert(1, &[sentence]);
     }

@@ -14,7 +14,8 @@ RENAME_EXCHANGE = 2
 os.chdir(os.environ["SPLITBRAIN_DATA_DIR"])
 open("set", "a").close()
 os.sync()
-elements = [int(word) for word in open("set").read().split()]
+with open("set") as stored:
+    elements = [int(word) for word in stored.read().split()]
 
 
 def add(element):

@@ -2,7 +2,11 @@
 """A durable set behind HTTP, in a worker of a master process. It needs the service `db`."""
 FLAW = "none"
 
-import os, signal, socket, sys, time
+import os
+import signal
+import socket
+import sys
+import time
 
 os.chdir(sys.argv[1])
 is_restart = os.path.exists("log")
@@ -16,8 +20,10 @@ def answer(method, path):
         os.write(log, b"\n%s;\n" % path[1:].encode())
         if FLAW != "never-syncs":
             os.fsync(log)
-    lines = open("log").read().split()
-    return "[%s]" % ",".join({line[:-1] for line in lines if line[-1] == ";" and line[:-1].isdigit()})
+    with open("log") as stored:
+        lines = stored.read().split()
+    elements = {line[:-1] for line in lines if line[-1] == ";" and line[:-1].isdigit()}
+    return f"[{','.join(elements)}]"
 
 
 def misbehave(served):

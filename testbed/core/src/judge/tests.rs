@@ -192,17 +192,15 @@ fn another_seed_waives_unknown_progress_only_if_the_load_is_drawn() {
 fn shrunk_file_does_not_pass_with_only_its_own_seed() {
     let other_seed = || SeedReport { seed: 1, ..passing() };
 
-    for head in [SHRUNK, "# Shrunk from a run of version 0.4\nseed = 0"] {
-        let scenario = scenario(head);
-        let judge = Judge::of(&scenario);
-        assert!(scenario.to_toml().contains("origin = \"shrunk\""));
+    let shrunk = scenario(SHRUNK);
+    let judge = Judge::of(&shrunk);
+    assert!(shrunk.to_toml().contains("origin = \"shrunk\""));
 
-        assert_eq!(judge.batch(&[passing()]).outcome, Inconclusive);
-        assert_eq!(judge.batch(&[violating(Linearizable)]).outcome, KnownFailure);
-        assert_eq!(judge.batch(&[other_seed()]).outcome, Pass);
-        assert_eq!(judge.batch(&[passing(), other_seed()]).outcome, Pass);
-        assert_eq!(Judge { is_built_in: true, ..judge }.batch(&[passing()]).outcome, Pass);
-    }
+    assert_eq!(judge.batch(&[passing()]).outcome, Inconclusive);
+    assert_eq!(judge.batch(&[violating(Linearizable)]).outcome, KnownFailure);
+    assert_eq!(judge.batch(&[other_seed()]).outcome, Pass);
+    assert_eq!(judge.batch(&[passing(), other_seed()]).outcome, Pass);
+    assert_eq!(Judge { is_built_in: true, ..judge }.batch(&[passing()]).outcome, Pass);
 
     let by_hand = scenario("seed = 0\nworkload.min_ok = 0");
     assert_eq!(Judge::of(&by_hand).batch(&[passing()]).outcome, Pass);

@@ -11,9 +11,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use checker::Value;
 use checker::text::printable;
-use clients::{Config, timed_out};
 use rand::RngExt as _;
 use serde_json::json;
+use testbed::builtin_client::{self, Options, timed_out};
 use testbed::cluster::Endpoint;
 use testbed::seed::stream;
 use testbed::spec::system::{Builtin, Template};
@@ -41,7 +41,7 @@ pub(super) enum Source {
     /// A command of the system file.
     Command(Template),
     /// This program, as `splitbrain client`.
-    Builtin(Builtin, Box<Config>),
+    Builtin { builtin: Builtin, address: String, options: Box<Options> },
 }
 
 /// Why a client does not work. Each message continues a sentence that begins with its name, and
@@ -118,8 +118,8 @@ impl ClientProcess {
                 let script = self.layout.render(run, self.node, &[("seed", seed.to_string())]);
                 self.layout.in_dir_of(self.layout.scope(self.node), script)
             }
-            Source::Builtin(builtin, config) => {
-                format!("exec {}", clients::program::command(*builtin, config))
+            Source::Builtin { builtin, address, options } => {
+                format!("exec {}", builtin_client::command(*builtin, address, options))
             }
         };
 
@@ -271,10 +271,10 @@ impl Client for ClientProcess {
         let workload = &self.layout.scenario().workload;
         let kind = &workload.kind.clone();
         let deadline = self.deadline;
-        let is_builtin = matches!(self.source, Source::Builtin(..));
+        let is_builtin = matches!(self.source, Source::Builtin { .. });
         let convert = |reply: &Value| match protocol::error_code(reply) {
             Some(NOT_SUPPORTED | MALFORMED) => Err(BadReply::NotImplemented),
-            Some(code) if is_builtin => Ok(clients::program::failure(code, reply)),
+            Some(code) if is_builtin => Ok(builtin_client::failure(code, reply)),
             _ => protocol::completion(kind, invocation, reply).map_err(BadReply::Protocol),
         };
 
@@ -289,8 +289,10 @@ impl Client for ClientProcess {
             Err(why) => return self.abort(&why),
         };
 
-        if let Source::Builtin(_, config) = &self.source {
-            return Completion { node: config.serving_node(), ..completion };
+        if let Source::Builtin { options, .. } = &self.source {
+            // A Sentinel may send the client to another node.
+            let node = self.node.node().filter(|_| options.sentinel.is_none());
+            return Completion { node, ..completion };
         }
 
         // With events, the checks compare the node of a reply with that node's records, so only the

@@ -108,8 +108,8 @@ pub(crate) async fn ask_once(
 
 fn new_client(hosts: &Arc<dyn Hosts>, node: Endpoint) -> ClientProcess {
     let mut source = source(hosts.layout(), node);
-    if let Source::Builtin(_, config) = &mut source {
-        config.options.primaries = None; // The question is about this node.
+    if let Source::Builtin { options, .. } = &mut source {
+        options.primaries = None; // The question is about this node.
     }
     ClientProcess::new(hosts.clone(), source, None, node, Alarm::default())
 }

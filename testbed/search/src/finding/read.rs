@@ -16,6 +16,7 @@ use testbed::spec::system::SHIPPED;
 
 use super::file_checksum;
 use super::flags::{DIRECTORIES, needs_env, present, value_of};
+use super::migration::migrated;
 use super::{
     FORMAT, LASTING, MANIFEST, Manifest, ORIGINAL, SHRUNK, Test, checksum, is_unfinished, trust,
 };
@@ -155,7 +156,7 @@ impl SavedFinding {
         // The file of its workload may be in the home directory. No other variable is read.
         let home = value_of("HOME").unwrap_or_default();
         let text = user_files::decode(&bytes).map_err(|_| damaged(file, CHANGED).of(&self.dir))?;
-        let text = text.replace(&placeholder("HOME"), &home);
+        let text = migrated(&text).replace(&placeholder("HOME"), &home);
         let source = self.dir.join(file).display().to_string();
         let ScenarioFile { scenario, draws: Draws::Nothing } = sut.parse("", &source, &text)?
         else {

@@ -88,8 +88,18 @@ pub(crate) fn native(command: &Command) -> String {
 /// Compiles a file of `tests/programs`.
 pub(crate) fn compile(compiler: &str, file: &str, flags: &[&str]) -> PathBuf {
     let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(file).with_extension("");
+
+    // Under nextest, a test in another process may be running the program.
+    let lock = std::fs::File::create(program.with_extension("lock")).unwrap();
+    lock.lock().unwrap();
+    let new = program.with_extension("new");
     let mut compiler = std::process::Command::new(compiler);
-    compiler.args(flags).arg(Path::new("tests/programs").join(file)).arg("-o").arg(&program);
+    compiler.args(flags).arg(Path::new("tests/programs").join(file)).arg("-o").arg(&new);
     assert!(compiler.status().unwrap().success());
+
+    let compiled = std::fs::read(&new).unwrap();
+    if std::fs::read(&program).ok() != Some(compiled) {
+        std::fs::rename(new, &program).unwrap();
+    }
     program
 }

@@ -101,7 +101,7 @@ pub(in crate::cli) enum Time {
     Real,
 }
 
-/// Reads `--backend` and `--real-time`, which must agree. `None` if neither names a time.
+/// Reads `--backend`. `None` if it names no time.
 pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Time>, Error> {
     let program = &selection.program;
     let of_backend = match (selection.named_backend(), &program.bin) {
@@ -118,10 +118,8 @@ pub(in crate::cli) fn requested_time(selection: &Selection) -> Result<Option<Tim
 
     let contradicts = |flag| Err(Error::Usage(format!("{flag} contradicts --backend; remove one")));
     match of_backend {
-        Some(Time::Virtual) if program.real_time => contradicts("--real-time"),
         Some(Time::Real) if program.disk_model.is_some() => contradicts("--disk-model"),
         Some(Time::Real) if program.date.is_some() => contradicts("--date"),
-        None if program.real_time => Ok(Some(Time::Real)),
         time => Ok(time),
     }
 }
@@ -132,10 +130,8 @@ pub(in crate::cli) fn in_virtual_time(
     inspection: &Inspection,
 ) -> Result<Box<dyn Backend>, Error> {
     if requested_time(selection)? == Some(Time::Real) {
-        let flag = if selection.backend.is_some() { "--backend" } else { "--real-time" };
-        return Err(Error::Usage(format!(
-            "this command repeats runs, which needs virtual time; remove {flag}"
-        )));
+        let why = "this command repeats runs, which needs virtual time; remove --backend";
+        return Err(Error::Usage(why.to_owned()));
     }
 
     let until = inspection.until.clone();

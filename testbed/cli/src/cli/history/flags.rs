@@ -1,69 +1,34 @@
-//! Flags of the commands for histories.
+//! Flags of `check`.
 
 use std::{num::NonZero, path::PathBuf, time::Duration};
 
 use bytesize::ByteSize;
 use checker::{
-    Bank, Consistency, Guarantee, Limits, ModelName, Options, Queue, Reading, Set, Value, format,
+    Bank, Consistency, Guarantee, Limits, ModelName, Options, Queue, Reading, Set, Value,
     history::{FailedCas, Keys, NilRead, Order, UnknownFields},
     transactions::LevelParser,
 };
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
 use testbed::problem::choices;
 
 use crate::cli::report::ReportFlags;
 
-#[derive(Subcommand)]
-pub(crate) enum Command {
-    /// Check recorded histories, or combine the results of several soaks
+/// Flags of `check`.
+#[derive(Args)]
+pub(crate) struct CheckFlags {
+    /// History files, `-` for stdin, or the directories of soaks
+    #[arg(required = true, value_name = "HISTORY|DIR")]
+    pub(super) histories: Vec<PathBuf>,
+    /// Also write a report (.html), or convert the history (.jsonl, .edn)
     ///
-    /// A history is in JSON, EDN, Jepsen's log format or Plume's text format. No system is started.
-    ///
-    /// Example: splitbrain check history.jsonl --out report.html
-    #[command(
-        after_help = "Exit codes: 0 all checks hold, 1 one is violated, 2 invalid input, 3 unknown."
-    )]
-    Check {
-        /// History files, `-` for stdin, or the directories of soaks
-        #[arg(required = true, value_name = "HISTORY|DIR")]
-        histories: Vec<PathBuf>,
-        /// Also write a report (.html), or convert the history (.jsonl, .edn)
-        ///
-        /// A file *.svg gets only the diagram, and a file *.json a trace for Perfetto. For soaks,
-        /// this is a new directory for all their findings.
-        #[arg(short, long, value_name = "FILE")]
-        out: Option<PathBuf>,
-        #[command(flatten)]
-        report: ReportFlags,
-        #[command(flatten)]
-        input: Input,
-    },
-    /// Write the report of a history, as `check --out` does
-    #[command(hide = true)]
-    Report {
-        /// History file; node events and messages in the same directory are read too.
-        history: PathBuf,
-        /// Write to this file [default: report.html, trace.json or messages.svg].
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-        /// Write this format.
-        #[arg(long, value_enum, default_value_t = Format::Html)]
-        format: Format,
-        #[command(flatten)]
-        input: Input,
-    },
-    /// Convert a history, as `check --out` does
-    #[command(hide = true)]
-    Convert {
-        /// History file; `-` reads stdin.
-        history: PathBuf,
-        /// Write to this file [default: stdout].
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-        /// Write this format [default: from the extension of --output, or jsonl].
-        #[arg(long, value_name = "FORMAT")]
-        to: Option<format::Output>,
-    },
+    /// A file *.svg gets only the diagram, and a file *.json a trace for Perfetto. For soaks, this
+    /// is a new directory for all their findings.
+    #[arg(short, long, value_name = "FILE")]
+    pub(super) out: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) report: ReportFlags,
+    #[command(flatten)]
+    pub(super) input: Input,
 }
 
 /// How a history is read and checked.
@@ -82,7 +47,7 @@ pub(crate) struct Input {
     ///
     /// With node events, the default is all of them. Without events, it is `linearizable` if
     /// --model is given, and otherwise all checks that need only the history.
-    #[arg(long = "check", alias = "guarantee", value_name = "NAME")]
+    #[arg(long = "check", value_name = "NAME")]
     guarantee: Vec<Guarantee>,
     /// Read node events from this file [default: events.jsonl next to the history]
     #[arg(long, value_name = "FILE")]
@@ -90,29 +55,6 @@ pub(crate) struct Input {
     /// Set a parameter of the model, such as initial=0; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parameter, long_help = PARAMETERS)]
     set: Vec<Parameter>,
-
-    // The parameters, as the flags of version 0.4. `with_parameters` fills them in from `--set`.
-    #[arg(long, hide = true)]
-    nil_read: Option<NilRead>,
-    #[arg(long, hide = true)]
-    failed_cas: Option<FailedCas>,
-    #[arg(long, hide = true)]
-    keys: Option<Keys>,
-    #[arg(long, hide = true, value_parser = json, allow_negative_numbers = true)]
-    initial: Option<Value>,
-    #[arg(long, hide = true, num_args = 0, default_missing_value = "true")]
-    forbid_stale: Option<bool>,
-    #[arg(long, hide = true, allow_negative_numbers = true)]
-    total: Option<i64>,
-    #[arg(long, hide = true)]
-    allow_negative: bool,
-    #[arg(long, hide = true, num_args = 0, default_missing_value = "true")]
-    forbid_duplicates: Option<bool>,
-    #[arg(skip)]
-    order: Option<Order>,
-    #[arg(skip)]
-    unknown_fields: Option<UnknownFields>,
-
     /// Give up on a history after this time, with the verdict `unknown`
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s")]
     time_limit: Duration,
@@ -120,7 +62,7 @@ pub(crate) struct Input {
     #[arg(long, value_name = "SIZE", value_parser = size, default_value = "4GiB")]
     memory_limit: ByteSize,
     /// Search up to N keys in parallel [default: one per core]
-    #[arg(short = 'j', long = "jobs", alias = "threads", value_name = "N")]
+    #[arg(short = 'j', long = "jobs", value_name = "N")]
     threads: Option<NonZero<usize>>,
 }
 
@@ -137,6 +79,21 @@ forbid_stale=true|false: whether stale elements of a set are a violation
 forbid_duplicates=true|false: whether duplicated elements of a queue are a violation
 total=SUM: the sum of a bank's balances, by default that of the first read
 allow_negative=true: balances may be negative";
+
+/// The values of all `--set`. The last of each name counts.
+#[derive(Default)]
+struct Parameters {
+    nil_read: Option<NilRead>,
+    failed_cas: Option<FailedCas>,
+    keys: Option<Keys>,
+    order: Option<Order>,
+    unknown_fields: Option<UnknownFields>,
+    initial: Option<Value>,
+    forbid_stale: Option<bool>,
+    forbid_duplicates: Option<bool>,
+    total: Option<i64>,
+    allow_negative: bool,
+}
 
 /// A value of `--set`.
 #[derive(Clone)]
@@ -180,56 +137,47 @@ fn choice<T: ValueEnum>(text: &str) -> Result<T, String> {
     T::from_str(text, false).map_err(|_| format!("the values are {}", choices(text, names)))
 }
 
-/// Format of a report.
-#[derive(Clone, Copy, ValueEnum)]
-pub(crate) enum Format {
-    /// A self-contained HTML page.
-    Html,
-    /// A trace for Perfetto and chrome://tracing.
-    ChromeTrace,
-    /// The diagram of a cycle of transactions, or of the messages around the first violation.
-    Svg,
-}
-
 impl Input {
-    /// Applies the values of `--set`.
-    pub(crate) fn with_parameters(mut self) -> Self {
-        for parameter in std::mem::take(&mut self.set) {
+    fn parameters(&self) -> Parameters {
+        let mut given = Parameters::default();
+        for parameter in self.set.iter().cloned() {
             match parameter {
-                Parameter::NilRead(meaning) => self.nil_read = Some(meaning),
-                Parameter::FailedCas(meaning) => self.failed_cas = Some(meaning),
-                Parameter::Keys(keys) => self.keys = Some(keys),
-                Parameter::Order(order) => self.order = Some(order),
-                Parameter::UnknownFields(policy) => self.unknown_fields = Some(policy),
-                Parameter::Initial(value) => self.initial = Some(value),
-                Parameter::ForbidStale(is_set) => self.forbid_stale = Some(is_set),
-                Parameter::ForbidDuplicates(is_set) => self.forbid_duplicates = Some(is_set),
-                Parameter::Total(total) => self.total = Some(total),
-                Parameter::AllowNegative(is_set) => self.allow_negative = is_set,
+                Parameter::NilRead(meaning) => given.nil_read = Some(meaning),
+                Parameter::FailedCas(meaning) => given.failed_cas = Some(meaning),
+                Parameter::Keys(keys) => given.keys = Some(keys),
+                Parameter::Order(order) => given.order = Some(order),
+                Parameter::UnknownFields(policy) => given.unknown_fields = Some(policy),
+                Parameter::Initial(value) => given.initial = Some(value),
+                Parameter::ForbidStale(is_set) => given.forbid_stale = Some(is_set),
+                Parameter::ForbidDuplicates(is_set) => given.forbid_duplicates = Some(is_set),
+                Parameter::Total(total) => given.total = Some(total),
+                Parameter::AllowNegative(is_set) => given.allow_negative = is_set,
             }
         }
-        self
+        given
     }
 
     pub(crate) fn reading(&self) -> Reading {
+        let given = self.parameters();
         Reading {
-            nil_read: self.nil_read,
-            failed_cas: self.failed_cas,
-            keys: self.keys,
-            order: self.order,
-            unknown_fields: self.unknown_fields.unwrap_or_default(),
-            initial: self.initial.clone().unwrap_or_default(),
+            nil_read: given.nil_read,
+            failed_cas: given.failed_cas,
+            keys: given.keys,
+            order: given.order,
+            unknown_fields: given.unknown_fields.unwrap_or_default(),
+            initial: given.initial.unwrap_or_default(),
         }
     }
 
     pub(crate) fn options(&self) -> Options {
+        let given = self.parameters();
         Options {
             model: self.model,
             guarantees: self.guarantee.clone(),
             consistency: self.consistency,
-            set: self.forbid_stale.map(|forbids_stale| Set { forbids_stale }),
-            bank: Bank { total: self.total, allows_negative: self.allow_negative },
-            queue: self.forbid_duplicates.map(|forbids_duplicates| Queue { forbids_duplicates }),
+            set: given.forbid_stale.map(|forbids_stale| Set { forbids_stale }),
+            bank: Bank { total: given.total, allows_negative: given.allow_negative },
+            queue: given.forbid_duplicates.map(|forbids_duplicates| Queue { forbids_duplicates }),
             limits: Limits {
                 time: self.time_limit,
                 memory: usize::try_from(self.memory_limit.as_u64()).unwrap_or(usize::MAX),
@@ -249,18 +197,19 @@ impl Input {
         ];
         let checks = self.guarantee.iter().map(|check| format!("--check={check}"));
 
+        let given = self.parameters();
         let if_given = |is_set: Option<bool>| is_set.map(|is_set| is_set.to_string());
         let parameters = set_flags([
-            ("nil_read", name_of(self.nil_read)),
-            ("failed_cas", name_of(self.failed_cas)),
-            ("keys", name_of(self.keys)),
-            ("order", name_of(self.order)),
-            ("unknown_fields", name_of(self.unknown_fields)),
-            ("initial", self.initial.as_ref().map(Value::to_string)),
-            ("total", self.total.map(|total| total.to_string())),
-            ("forbid_stale", if_given(self.forbid_stale)),
-            ("forbid_duplicates", if_given(self.forbid_duplicates)),
-            ("allow_negative", if_given(self.allow_negative.then_some(true))),
+            ("nil_read", name_of(given.nil_read)),
+            ("failed_cas", name_of(given.failed_cas)),
+            ("keys", name_of(given.keys)),
+            ("order", name_of(given.order)),
+            ("unknown_fields", name_of(given.unknown_fields)),
+            ("initial", given.initial.as_ref().map(Value::to_string)),
+            ("total", given.total.map(|total| total.to_string())),
+            ("forbid_stale", if_given(given.forbid_stale)),
+            ("forbid_duplicates", if_given(given.forbid_duplicates)),
+            ("allow_negative", if_given(given.allow_negative.then_some(true))),
         ]);
         flags.into_iter().flatten().chain(checks).chain(parameters).collect()
     }

@@ -14,19 +14,12 @@ use testbed::schema::Format;
 
 use crate::cli::print;
 use crate::cli::selection::here::{NODE_FILE, SYSTEM_FILE, compose_file};
-use crate::compose;
 
 #[derive(clap::Args)]
 pub(in crate::cli) struct Flags {
     /// Write this example
     #[arg(long, value_name = "NAME", default_value = "sqlite")]
     example: Example,
-    /// Version 0.4 converted Compose files
-    #[arg(hide = true)]
-    files: Vec<String>,
-    /// In version 0.4, the name of the system file
-    #[arg(short, long, hide = true, conflicts_with = "example")]
-    output: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -124,13 +117,6 @@ impl Example {
 }
 
 pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
-    if let Some(file) = flags.files.first() {
-        return Err(Error::Usage(if compose::is_file(file) {
-            format!("a Compose file needs no conversion; run `{}`", soak_of(file))
-        } else {
-            format!("init takes no file; to choose an example, write --example {}", quoted(file))
-        }));
-    }
     let own_compose_file = compose_file();
 
     let schema = Format::System.schema_file();
@@ -138,9 +124,8 @@ pub(super) fn run(flags: &Flags) -> Result<ExitCode, Error> {
     let mut schema_path = None;
     for &(name, text) in flags.example.files() {
         if name == SYSTEM_FILE {
-            let path = flags.output.clone().unwrap_or_else(|| name.into());
-            schema_path = Some(path.with_file_name(&schema));
-            files.push((path, format!("#:schema ./{schema}\n\n{text}")));
+            schema_path = Some(PathBuf::from(&schema));
+            files.push((PathBuf::from(name), format!("#:schema ./{schema}\n\n{text}")));
         } else {
             files.push((name.into(), text.to_owned()));
         }
@@ -177,11 +162,9 @@ fn print_next_steps(flags: &Flags) {
         print(&format!("It needs these packages of Debian or Ubuntu: {packages}\n"));
     }
 
-    let system =
-        flags.output.as_ref().map(|path| format!(" -s {}", quoted(&path.to_string_lossy())));
     print("\nNext:\n");
     for command in commands {
-        print(&format!("  {command}{}\n", system.as_deref().unwrap_or_default()));
+        print(&format!("  {command}\n"));
     }
 }
 

@@ -55,7 +55,7 @@ pub(in crate::cli) struct ScoreFlags {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     part: Vec<String>,
     /// Begin with this seed; a grader uses other seeds
-    #[arg(long = "seed", alias = "first-seed", value_name = "N", default_value_t = 1)]
+    #[arg(long = "seed", value_name = "N", default_value_t = 1)]
     first_seed: u64,
     /// Spend at most this long shrinking the first failing run
     #[arg(

@@ -25,7 +25,7 @@ pub(super) struct BisectFlags {
     /// share of the forks that fail rises where something happened that the failure needs.
     #[arg(
         long,
-        conflicts_with_all = ["around", "keep", "keep_data", "until", "pcap", "calls"]
+        conflicts_with_all = ["around", "keep", "until", "pcap", "calls"]
     )]
     pub(super) bisect: bool,
     /// Bisect with at most N forks, each of which costs as much as the run
@@ -41,7 +41,7 @@ pub(super) struct BisectFlags {
     #[arg(long, value_name = "PART", requires = "bisect")]
     without: Option<Omitted>,
     /// Bisect the violation of this check [default: the failure of the finding or the run]
-    #[arg(long, alias = "guarantee", value_name = "NAME", requires = "bisect")]
+    #[arg(long, value_name = "NAME", requires = "bisect")]
     check: Option<String>,
     /// Run up to N forks in parallel [default: one per core]
     #[arg(

@@ -31,7 +31,7 @@ use crate::cli::{Host, print};
 
 /// Tests all findings in the named directories. One that cannot be used does not stop the others.
 pub(super) fn run(host: Host, named: &[String], flags: &Flags) -> Result<ExitCode, Error> {
-    if flags.matrix || flags.run.keep_data || flags.run.keep_all {
+    if flags.matrix || flags.run.keep.is_some() {
         let why = "--matrix and --keep do not apply to findings; remove the flag, and look into a \
                    run with `replay`";
         return Err(Error::Usage(why.to_owned()));

@@ -10,7 +10,7 @@ use testbed::notice;
 use testbed::spec::scenario::{Random, Scenario};
 use testbed::workload::WorkloadKind;
 
-use super::{Selection, fault_name};
+use super::Selection;
 use crate::cli::Host;
 
 pub(in crate::cli) const SYSTEM_FILE: &str = "system.toml";
@@ -155,8 +155,7 @@ impl Selection {
         if self.parameters().iter().all(|(name, _)| name != "nodes") {
             self.nodes = file.nodes.map(NonZero::get);
         }
-        self.default_faults =
-            file.faults.map(|names| names.iter().flat_map(|name| fault_name(name)).collect());
+        self.default_faults = file.faults;
         Ok(())
     }
 }

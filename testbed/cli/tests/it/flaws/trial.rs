@@ -67,7 +67,7 @@ impl Trial {
         site.write("scenario.toml", &self.scenario);
         site.write("store.toml", &self.system);
 
-        let common = format!("run scenario.toml --workload {workload} --seed 1 --json --keep-all");
+        let common = format!("run scenario.toml --workload {workload} --seed 1 --json --keep all");
         let line = match way {
             Way::Nodes => format!("{common} --bin ./as_node.py -- {workload} {flaw} {bad_node}"),
             Way::Servers => format!(

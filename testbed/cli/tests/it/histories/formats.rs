@@ -61,11 +61,11 @@ fn flags_change_the_reading_and_the_output_names_it() {
         (&nil, &[][..], 1, "--set nil_read=absent"),
         (&nil, &["--set", "nil_read=any"], 3, "--set nil_read=any"),
         (&cas, &[], 3, "--set failed_cas=did-not-happen"),
-        (&cas, &["--failed-cas", "mismatch"], 1, "--set failed_cas=mismatch"),
+        (&cas, &["--set", "failed_cas=mismatch"], 1, "--set failed_cas=mismatch"),
         (&zero, &[], 1, "model: register, inferred"),
         (&zero, &["--set", "initial=0"], 0, "holds"),
-        (&pairs, &["--keys", "independent"], 0, "--set keys=independent"),
-        (&pairs, &["--keys", "none"], 1, "violated"),
+        (&pairs, &["--set", "keys=independent"], 0, "--set keys=independent"),
+        (&pairs, &["--set", "keys=none"], 1, "violated"),
     ] {
         let output = check(history, flags);
         assert_eq!(code(&output), Some(expected), "{flags:?}: {output:?}");
@@ -76,13 +76,12 @@ fn flags_change_the_reading_and_the_output_names_it() {
 }
 
 #[test]
-fn converted_histories_keep_their_verdicts_with_the_flags_that_convert_names() {
+fn converted_histories_keep_their_verdicts_with_the_flags_that_are_named() {
     for (path, verdict) in super::of_models() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["converted.jsonl", "converted.edn"] {
             let converted = dir.path().join(name).display().to_string();
-            let note =
-                text(&checker(&["convert", path.to_str().unwrap(), "-o", &converted]).stderr);
+            let note = text(&checker(&["check", path.to_str().unwrap(), "-o", &converted]).stderr);
             assert_eq!(
                 fs::read_to_string(&converted).unwrap().starts_with("{:"),
                 name.ends_with("edn")
@@ -112,7 +111,10 @@ fn conversion_that_would_make_two_values_equal_is_refused() {
             format!("{{:process {process}, :type :invoke, :f :write, :value {value}}}")
         };
         let path = file(&dir, "history.edn", &(line(0, one) + &line(1, other)));
-        assert_eq!(code(&checker(&["convert", path.to_str().unwrap()])), Some(2), "{one}");
+        let converted = dir.path().join("history.jsonl");
+        let output = checker(&["check", path.to_str().unwrap(), "-o", converted.to_str().unwrap()]);
+        assert_eq!(code(&output), Some(2), "{one}");
+        assert!(!converted.exists());
     }
 }
 
@@ -170,7 +172,7 @@ fn field_of_a_wrong_type_is_an_error_only_if_a_check_needs_it() {
     let history = history.replace("\"f\"", "\"version\":\"v1\",\"f\"");
     assert_eq!(code(&check(&history, &[])), Some(0));
 
-    let output = check(&history, &["--guarantee", "monotonic_writes"]);
+    let output = check(&history, &["--check", "monotonic_writes"]);
     assert_reason(&text(&output.stderr));
 }
 

@@ -62,8 +62,11 @@ fn report_is_not_written_beyond_a_limit() {
     let dir = tempfile::tempdir().unwrap();
     let page = dir.path().join("report.html");
 
-    let arguments = ["report", "/dev/stdin", "--time-limit", "50ms", "-o", page.to_str().unwrap()];
-    let output = with_endless_input(&arguments, "");
+    let history = dir.path().join("long.jsonl");
+    fs::write(&history, format!("{}\n{}\n", super::INVOKE, super::OK).repeat(200_000)).unwrap();
+
+    let paths = [&history, &page].map(|path| path.to_str().unwrap());
+    let output = super::checker(&["check", paths[0], "--time-limit", "1ms", "-o", paths[1]]);
 
     assert_eq!(code(&output), Some(3));
     assert!(text(&output.stderr).contains("--time-limit") && !page.exists());

@@ -20,7 +20,7 @@ fn survives_and_repeats(site: &Site, database: &str, flags: &str) {
     site.write("loss.toml", &scenario);
 
     site.line(&format!("run loss.toml --seed 1 {flags}")).assert(0, &[]);
-    site.line(&format!("repeats --seeds 1..2 {flags}")).assert(0, &[]);
+    site.line(&format!("repeats --runs 2 {flags}")).assert(0, &[]);
 }
 
 /// `shop.rs` finds all four bugs, without images.
@@ -34,7 +34,7 @@ fn shop_fails_only_with_a_bug() {
     let soak = |bug: &str| {
         let images = "POSTGRES_IMAGE=splitbrain-test/postgres\nREDIS_IMAGE=splitbrain-test/redis";
         site.write(".env", &format!("{images}\nBUG={bug}"));
-        site.line("soak -s compose.yaml --fail-fast --start 1 --runs 40 --shrink 0")
+        site.line("soak -s compose.yaml --fail-fast --seed 1 --runs 40 --shrink 0")
     };
     soak("outbox").assert(1, &["(workload set)"]);
     site.shell("rm -r runs").assert(0, &[]);

@@ -48,7 +48,7 @@ fn try_ways(ways: &[Way], flags: &str) {
 #[test]
 #[ignore = "long, needs Python"]
 fn misbehaviour_gets_one_message_in_real_time() {
-    try_ways(&WAYS, "--real-time");
+    try_ways(&WAYS, "--backend=real");
 }
 
 #[test]
@@ -103,14 +103,14 @@ fn wrong_commands_say_what_to_do() {
         "test --bin ./lost.py",
         "test --bin ./raft.py --time-limit 0",
         "test --bin ./raft.py --rate 100000000",
-        "test --bin ./raft.py --nemesis clock --real-time",
+        "test --bin ./raft.py --nemesis clock --backend real",
         "test --bin ./raft.py --nemesis partition --node-count 1",
         "test --bin ./raft.py -w txn-rw-register --consistency-models serializable,strong-snapshot-isolation",
         "run no-faults --bin ./raft.py",
         "run no-faults --bin ./raft.py --system etcd",
         "run no-faults --system etcd -w kafka",
         "run no-faults --system etcd -w g-counter",
-        "replay no-faults --bin ./raft.py -w lin-kv --seed 1 --real-time",
+        "replay no-faults --bin ./raft.py -w lin-kv --seed 1 --backend real",
     ];
     for line in lines {
         site.line(line).explains(2, &[]);
@@ -122,8 +122,8 @@ fn wrong_commands_say_what_to_do() {
 fn no_process_outlives_the_runner() {
     let site = site();
     let ways = [
-        ("--real-time", Signal::SIGINT),
-        ("--real-time", Signal::SIGKILL),
+        ("--backend=real", Signal::SIGINT),
+        ("--backend=real", Signal::SIGKILL),
         ("--seed=1", Signal::SIGINT),
         ("--seed=1", Signal::SIGKILL),
     ];

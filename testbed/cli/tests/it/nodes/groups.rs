@@ -26,7 +26,7 @@ fn leaders_may_share_a_term_only_in_different_groups() {
         site.write("groups.toml", SCENARIO);
         site.script("leads.py", NODE);
         let ended = site
-            .line(&format!("run groups.toml --seed 1 --keep-all --bin ./leads.py -- {leaders}"));
+            .line(&format!("run groups.toml --seed 1 --keep all --bin ./leads.py -- {leaders}"));
 
         let events = checker::node_events::read(&site.path("runs/groups/leads.py/1/events.jsonl"));
         let events = events.unwrap_or_else(|error| panic!("{error}\n{}", ended.text));
@@ -41,7 +41,7 @@ fn groups_are_shards_in_targets() {
     let site = site();
     site.script("leads.py", NODE);
 
-    for target in ["leader(1)", "second_leader", "majority(1)"] {
+    for target in ["leader(1)", "majority(1)"] {
         let fault = format!("min_ok = 1\n[[fault]]\nat = '1s'\nkill = '{target}'");
         site.write("groups.toml", &format!("{SCENARIO}{fault}"));
         site.line("run groups.toml --seed 1 --bin ./leads.py -- n1 n3").assert(0, &[]);

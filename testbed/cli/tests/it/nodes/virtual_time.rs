@@ -5,7 +5,7 @@ use crate::program::Site;
 
 /// Plants a bug in Raft, which must pass the scenario without it. Finds the bug, shrinks its run,
 /// and replays the result.
-fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
+fn find(scenario: &str, changes: &[(&str, &str)], runs: u32) {
     let site = site();
     site.write("x.toml", scenario);
 
@@ -14,14 +14,14 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
         // The last change is the bug. Those before it must be harmless.
         if number + 1 == changes.len() {
             site.script("raft.py", &raft);
-            site.line("run x.toml --bin ./raft.py -w lin-kv --seeds 1..2").assert(0, &[]);
+            site.line("run x.toml --bin ./raft.py -w lin-kv --runs 2").assert(0, &[]);
         }
         assert_eq!(raft.matches(old).count(), 1, "{old}");
         raft = raft.replace(old, new);
     }
 
     site.script("raft.py", &raft);
-    let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --seeds {seeds}"));
+    let found = site.line(&format!("run x.toml --bin ./raft.py -w lin-kv --runs {runs}"));
     found.fails(&["truthful_errors"], &[]); // It includes linearizability.
 
     let shrunk =
@@ -38,7 +38,7 @@ fn find(scenario: &str, changes: &[(&str, &str)], seeds: &str) {
 #[ignore = "nightly, needs virtual time"]
 fn vote_that_is_not_stored_is_found() {
     let scenario = include_str!("../../../../../course/solutions/raft/restarting-voter.toml");
-    find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], "1..12");
+    find(scenario, &[("\"vote\": vote})", "\"vote\": None})")], 12);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn read_at_a_deposed_leader_is_found() {
     let scenario = include_str!("../../../../../scenarios/suite/common/leader-isolated.toml");
     let local = "    if role == \"leader\" and operation[\"type\"] == \"read\":\n        \
                  node.reply(request, **apply(operation))\n    elif role == \"leader\":\n        waiting";
-    find(scenario, &[("    if role == \"leader\":\n        waiting", local)], "1..1");
+    find(scenario, &[("    if role == \"leader\":\n        waiting", local)], 1);
 }
 
 const ECHO: &str = "test -w echo --node-count 1 --time-limit 2 --seed 1";
@@ -158,12 +158,12 @@ fn clocks_jump_drift_and_stop_for_single_nodes() {
 fn soaks_in_slices_merge() {
     let site = site();
     for slice in 0..2 {
-        let flags = format!("--slice {slice}/2 --start 1 --runs 1 --out s{slice}");
+        let flags = format!("--slice {slice}/2 --seed 1 --runs 1 --out s{slice}");
         site.write("x.toml", "name = 'x'\nworkload = { duration = '2s', ops_per_second = 10.0 }");
         site.line(&format!("soak x.toml {flags} -w echo --bin ./workloads.py -- echo cuts"))
             .fails(&["echo"], &["1 found"]);
     }
-    site.line("merge s0 s1").assert(1, &["echo"]);
+    site.line("check s0 s1").assert(1, &["echo"]);
 }
 
 #[test]

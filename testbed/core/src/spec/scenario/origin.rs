@@ -12,10 +12,3 @@ pub enum Origin {
     /// A soak has saved it as it was.
     Soak,
 }
-
-impl Origin {
-    /// The origin of a file of version 0.4, which has stated it in a comment.
-    pub(super) fn of_comment(text: &str) -> Option<Self> {
-        text.lines().any(|line| line.starts_with("# Shrunk from ")).then_some(Self::Shrunk)
-    }
-}

@@ -32,9 +32,7 @@ impl WrittenPeriodic {
 
         let mut faults = Vec::new();
         for name in &self.faults {
-            let by_name = known.iter().copied().find(|recurring| recurring.name() == *name);
-            let by_alias = PeriodicFault::from_str(name, false).ok();
-            let Some(recurring) = by_name.or(by_alias) else {
+            let Some(recurring) = known.iter().copied().find(|known| known.name() == *name) else {
                 let allowed = choices(name, known.iter().map(|recurring| recurring.name()));
                 let message = format!("the fault \"{name}\" cannot recur; allowed: {allowed}");
                 return Err(Problem::Invalid(message));
@@ -74,16 +72,16 @@ pub enum PeriodicFault {
     /// Set the wall clock of a node forward or back, and let its clocks drift (virtual time)
     Clock,
     /// Cut the power of some nodes, or all, so that they lose unsynced data (virtual time)
-    #[value(name = "power_loss", alias = "power-loss")]
+    #[value(name = "power_loss")]
     PowerLoss,
     /// Cut the power of a node in the middle of a write (virtual time)
-    #[value(name = "disk-torn-tail", alias = "torn-tail")]
+    #[value(name = "disk-torn-tail")]
     TornTail,
     /// Delay the syncs of a node (virtual time)
-    #[value(name = "slow_disk", alias = "slow-disk")]
+    #[value(name = "slow_disk")]
     SlowDisk,
     /// Let a sync of a node fail, and restart the node later (virtual time)
-    #[value(name = "disk-failed-fsync", alias = "failed-fsync")]
+    #[value(name = "disk-failed-fsync")]
     FailedFsync,
     /// Fill the disk of a node, and restart the node later
     DiskFull,

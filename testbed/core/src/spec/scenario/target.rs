@@ -332,7 +332,6 @@ fn parse(system: &System, text: &str) -> Option<Target> {
         ("majority", [shard]) => Target::shard(*shard, Pick::Majority),
         ("minority", [shard]) => Target::shard(*shard, Pick::Minority),
         ("any", [shard]) => Target::shard(*shard, Pick::Any),
-        ("second_leader", []) => Target::shard(1, Pick::Leader), // As version 0.4 calls it.
         ("caller", []) => Target::Caller,
         ("leader", []) => Target::nodes(Pick::Leader),
         ("follower", []) => Target::nodes(Pick::Follower(0)),

@@ -21,7 +21,6 @@ pub(super) use self::size::check_text;
 pub use self::trust::is_harmless_setting;
 pub use self::workload::default_availability_timeout;
 use super::file::{self, WrittenPeriodic};
-use super::origin::Origin;
 use super::{Cluster, Draws, Periodic, Random, Scenario, ScenarioFile, SystemUnderTest, Transport};
 use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
 use crate::schema::Format;
@@ -72,7 +71,7 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         seed: written.seed,
         // A saved run without a date has had the fixed one.
         date: sut.date.or(written.date).or(sut.today.filter(|_| written.seed.is_none())),
-        origin: written.origin.or_else(|| Origin::of_comment(text)),
+        origin: written.origin,
         known_failures: written.known_failures,
         disk_model: written.disk_model,
         crash_state: written.crash_state,

@@ -110,14 +110,8 @@ impl Template {
             if let Part::Placeholder(name) = part
                 && !is_known(name)
             {
-                // Version 0.4 had these two.
-                let renamed = match name {
-                    "group" => "{shard} with `sharding`, or ",
-                    "group_first_ip" => "{shard_first_ip} with `sharding`, or ",
-                    _ => "",
-                };
                 let message = format!(
-                    "unknown placeholder {{{name}}}; write {renamed}{{{{{name}}}}} for the text \
+                    "unknown placeholder {{{name}}}; write {{{{{name}}}}} for the text \
                      itself, or use one of: {}",
                     choices(name, known)
                 );

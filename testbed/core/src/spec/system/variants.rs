@@ -47,34 +47,11 @@ pub(super) fn read(texts: &[String], faults: &validate::FaultNames) -> Located<V
         let mut document = base.clone();
         merge(document.get_mut(), changes);
 
-        refuse_groups(document.get_ref())?;
         let description = deserialize(document)?;
         validate::check(&description, &names, faults)?;
         variants.push(Variant { name, description });
     }
     Ok(variants)
-}
-
-/// Says what replaces the fields `groups` and `of_group` of version 0.4.
-fn refuse_groups(file: &DeTable<'_>) -> Located<()> {
-    let count = |field: &str| file.get(field)?.get_ref().as_integer()?.as_str().parse::<u16>().ok();
-    if let Some(groups) = file.get("groups") {
-        let shards = count("groups").unwrap_or(1);
-        let members = count("nodes").and_then(|nodes| nodes.checked_div(shards)).unwrap_or(3);
-        let why = format!(
-            "are now shards; in place of groups and nodes, write `sharding = {{ shards = \
-             \"shards\", members = \"members\" }}`, and add `shards = {shards}` and `members = \
-             {members}` to [parameters]. Then write shard for group in of_group, {{group}}, \
-             {{group_first_ip}} and the target group(N)"
-        );
-        return Err(contradiction(groups, "groups", &why));
-    }
-
-    let lists = file.get("lists").and_then(|lists| lists.get_ref().as_table());
-    match lists.into_iter().flatten().find_map(|(_, list)| list.get_ref().get("of_group")) {
-        Some(field) => Err(contradiction(field, "of_group", "has a new name; write of_shard")),
-        None => Ok(()),
-    }
 }
 
 /// Refuses a top-level field below `[parameters]`, where it would silently have no effect.

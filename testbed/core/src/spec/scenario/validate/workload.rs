@@ -31,9 +31,6 @@ const DAY: Duration = Duration::from_hours(24);
 /// Maximum size of a value.
 const VALUE_BYTES_MAX: ByteSize = ByteSize(1 << 20);
 
-/// The values of `keys` that version 0.2 wrote into every file, also for workloads without keys.
-const KEYS_OF_OLD_FILES: [u32; 2] = [10, 16];
-
 /// What the defaults of a workload depend on, outside of its table.
 #[derive(Clone, Copy)]
 pub(super) struct RestOfFile {
@@ -209,9 +206,6 @@ fn refuse_other_settings(
     let obeys = |setting| kind.obeys(setting, &capabilities);
 
     // These values ask for nothing, so any workload accepts them.
-    written
-        .keys
-        .take_if(|keys| !obeys(Setting::Keys) && KEYS_OF_OLD_FILES.contains(keys.get_ref()));
     written.readers.take_if(|readers| *readers.get_ref() == 0);
     written.values.take_if(|values| *values.get_ref() == Values::Unique);
     let has_values = written.values.iter().all(|values| obeys(Setting::Values(*values.get_ref())));
@@ -262,7 +256,7 @@ fn settings(
     let deadline =
         time_in(&written.deadline, "deadline", MILLISECOND..=MINUTE)?.unwrap_or(default.deadline);
 
-    // Files of version 0.2 have two of the settings in [cluster].
+    // For nodes on pipes, the defaults of two settings are parameters, which `--set` can change.
     let of_cluster = |name| u32::try_from(scenario.topology().stdio_parameter(name)?).ok();
 
     Ok(WorkloadSettings {
