@@ -11,7 +11,6 @@ use grader::bugs::{self, Bug};
 use grader::planted::{self, Variants};
 use grader::programs::{BuildError, Programs, Target};
 use grader::simulator::search;
-use serde_json::Value;
 
 /// Maximum time in which the models find their bugs.
 const MODELS_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -200,8 +199,8 @@ fn find(
 
 /// The names of the scenarios of the suite.
 fn suite(programs: &Programs) -> anyhow::Result<Vec<String>> {
-    let listed =
-        programs.run(Target::SIMULATOR, &["list", "--json"], &[], Duration::from_secs(60))?;
-    let listed: Vec<Value> = serde_json::from_str(&listed.text).context("cargo sim list --json")?;
-    Ok(listed.iter().filter_map(|scenario| Some(scenario["name"].as_str()?.to_owned())).collect())
+    let arguments = ["explain", "scenarios"];
+    let listed = programs.run(Target::SIMULATOR, &arguments, &[], Duration::from_secs(60))?;
+    let names = listed.text.lines().filter_map(|line| line.split_whitespace().next());
+    Ok(names.map(str::to_owned).collect())
 }

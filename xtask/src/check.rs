@@ -1,11 +1,5 @@
 //! The loop of daily work: lints, the short tests that a change can affect, and the table of
 //! verdicts.
-//!
-//! It builds with the arguments of `cargo xtask ci` and `cargo xtask bless`, whatever has changed.
-//! Cargo then compiles only the affected crates, where a narrower selection would give their
-//! dependencies other features, and compile those again.
-
-mod impact;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -13,17 +7,16 @@ use std::process::ExitCode;
 use anyhow::Context;
 use grader::files::root;
 
-use self::impact::{Impact, Workspace};
+use crate::impact::{Impact, Workspace};
 use crate::steps::{captured, cargo, step, timed, tool};
-use crate::test::{self, NOT_IN_SHORT_BUILD, Part, SIMULATED_ONLY, Selection, Size, Times};
-use crate::{bugs, ci};
+use crate::test::{self, Part, SIMULATED_ONLY, SLOW_IN_NORMAL_BUILD, Selection, Size};
+use crate::{bugs, lint};
 
 /// The tests that run after any change.
 const VERDICTS: &str = "splitbrain::verdicts::";
 
 /// Checks the difference between a commit and the working tree.
 pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
-    let times = Times::new();
     let base = since.map_or_else(fork_point, str::to_owned);
     let files = changed_files(&base).with_context(|| {
         format!(
@@ -33,14 +26,14 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     let impact = Workspace::load()?.impact(&files);
     eprintln!("── {} changed since {base}; affected: {}", files.len(), listed(&impact.affected));
 
-    ci::lint()?;
+    lint::rust()?;
     timed("patches of labs and planted bugs", || bugs::check_patches(&root()))?;
     if impact.affected.contains("sim") {
-        ci::lint_simulated()?;
+        lint::of_simulator()?;
     }
 
     // These are too slow without optimization. Those of the simulator have a build of their own.
-    for package in NOT_IN_SHORT_BUILD {
+    for package in SLOW_IN_NORMAL_BUILD {
         if package != "sim" && has_own_build(&impact, package) {
             step(package, cargo(&["test", "--release", "-p", package]))?;
         }
@@ -50,18 +43,13 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     parts.extend(impact.needs_simulator().then_some(Part::Simulated));
     let is_chosen = |test: &str| {
         let (package, _) = test.split_once("::").unwrap_or_default();
-        let has_run = package != "sim" && NOT_IN_SHORT_BUILD.contains(&package);
+        let has_run = package != "sim" && SLOW_IN_NORMAL_BUILD.contains(&package);
         (impact.affected.contains(package) && !is_only_linted(&impact, package) && !has_run)
             || test.starts_with(VERDICTS)
     };
-    let selection = Selection {
-        size: Size::Short,
-        parts: &parts,
-        is_chosen: &is_chosen,
-        may_skip: true,
-        builds_all: true,
-    };
-    let code = test::run(selection, times);
+    let selection =
+        Selection { size: Size::Short, parts: &parts, is_chosen: &is_chosen, may_skip: true };
+    let code = test::run(selection);
 
     print_left_out(&impact);
     Ok(code)
@@ -74,8 +62,7 @@ fn has_own_build(impact: &Impact, package: &str) -> bool {
 
 /// Whether the tests of an affected package would add too little for their time.
 fn is_only_linted(impact: &Impact, package: &str) -> bool {
-    impact.only_set_up.contains(package)
-        || (NOT_IN_SHORT_BUILD.contains(&package) && !has_own_build(impact, package))
+    SLOW_IN_NORMAL_BUILD.contains(&package) && !has_own_build(impact, package)
 }
 
 /// The last commit that this branch shares with its upstream, or else with `main`.

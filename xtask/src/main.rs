@@ -4,18 +4,21 @@ mod bench;
 mod book;
 mod bugs;
 mod check;
-mod ci;
 mod coverage;
 mod cycles;
 mod dist;
+mod impact;
 mod install;
 mod links;
+mod lint;
 mod nightly;
+mod passes;
 mod rocksdb;
 mod snapshots;
 mod steps;
 mod test;
 mod tidy;
+mod workspace;
 
 use std::process::ExitCode;
 
@@ -23,7 +26,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use grader::files::root;
 use grader::programs::{Target, refuse_rustflags};
 
-use crate::test::{Part, Selection, Size, Times};
+use crate::test::{Part, Selection, Size};
 
 #[derive(Parser)]
 #[command(about = "Development tasks of Splitbrain.")]
@@ -46,27 +49,32 @@ enum Task {
     Bless,
     /// Run the tests; by default the short size, which takes minutes.
     Test {
-        /// Run the long size: also ZooKeeper, RocksDB, containers, the models, planted bugs and
-        /// labs.
+        /// Run the long size: also the lints, real servers, containers, the models, planted bugs
+        /// and labs.
         #[arg(long)]
         all: bool,
-        /// Fail if a test is skipped because a tool is missing.
-        #[arg(long)]
-        no_skip: bool,
+        #[command(flatten)]
+        flags: TestFlags,
     },
-    /// Run what CI runs: format, lints and the long size of the tests.
-    Ci {
-        /// Run only these parts [default: all].
-        parts: Vec<Part>,
-        /// Fail if a test is skipped because a tool is missing.
-        #[arg(long)]
-        no_skip: bool,
-    },
-    /// Run what takes hours: repetitions, packages, all planted bugs, and all labs.
+    /// Run what CI runs, which is `test --all`.
+    Ci(TestFlags),
+    /// Run what takes hours: repetitions, all planted bugs, and all labs.
     Nightly {
         /// Run only these parts [default: all].
-        #[arg(value_parser = nightly::names())]
+        #[arg(value_parser = nightly::names(nightly::NIGHTLY))]
         parts: Vec<String>,
+        /// Also run a part that has passed with the same inputs.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Build and try what a release publishes.
+    Packaging {
+        /// Run only these parts [default: all].
+        #[arg(value_parser = nightly::names(nightly::PACKAGING))]
+        parts: Vec<String>,
+        /// Also run a part that has passed with the same inputs.
+        #[arg(long)]
+        force: bool,
     },
     /// Check the API documentation, the simulated build, and the test bed without other crates.
     Lint,
@@ -110,6 +118,22 @@ enum Task {
     /// Benchmark the store against others.
     #[command(subcommand)]
     Bench(Bench),
+}
+
+#[derive(clap::Args)]
+struct TestFlags {
+    /// Run only these parts [default: all].
+    parts: Vec<Part>,
+    /// Fail if a test is skipped because a tool is missing.
+    #[arg(long)]
+    no_skip: bool,
+}
+
+impl TestFlags {
+    fn run(&self, size: Size) -> ExitCode {
+        let parts = if self.parts.is_empty() { Part::value_variants() } else { &self.parts };
+        test::run(Selection { size, parts, is_chosen: &|_| true, may_skip: !self.no_skip })
+    }
 }
 
 /// Programs in which a bug can be planted.
@@ -161,21 +185,11 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Install(flags) => install::run(&flags)?,
         Task::Check { since } => return check::run(since.as_deref()),
         Task::Bless => snapshots::bless()?,
-        Task::Test { all, no_skip } => {
-            let size = if all { Size::Long } else { Size::Short };
-            let parts = Part::value_variants();
-            let selection = Selection {
-                size,
-                parts,
-                is_chosen: &|_| true,
-                may_skip: !no_skip,
-                builds_all: all,
-            };
-            return Ok(test::run(selection, Times::new()));
-        }
-        Task::Ci { parts, no_skip } => return ci::run(&parts, !no_skip),
-        Task::Nightly { parts } => nightly::run(&parts)?,
-        Task::Lint => ci::lint_rest()?,
+        Task::Test { all: false, flags } => return Ok(flags.run(Size::Short)),
+        Task::Test { all: true, flags } | Task::Ci(flags) => return Ok(flags.run(Size::Long)),
+        Task::Nightly { parts, force } => nightly::run(nightly::NIGHTLY, &parts, force)?,
+        Task::Packaging { parts, force } => nightly::run(nightly::PACKAGING, &parts, force)?,
+        Task::Lint => lint::rest()?,
         Task::Tidy => tidy::check(&root)?,
         Task::Bug { name: None, .. } => bugs::list(&root)?,
         Task::Bug { name: Some(name), program, arguments } => {

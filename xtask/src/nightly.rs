@@ -1,4 +1,6 @@
-//! What CI runs each night, in named parts. On two cores, all of them take at most five hours.
+//! The long checks, in named parts: those of the night, and those of a release's packages.
+//!
+//! A part is skipped if it has passed with the same inputs (`passes.rs`).
 
 use std::process::Command;
 use std::time::Instant;
@@ -8,16 +10,16 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use grader::files::root;
 use grader::programs::{Programs, Target};
 
+use crate::passes::{Inputs, State};
 use crate::steps::{build_programs, cargo, step, timed, tool};
 use crate::test::pages::{self, Labs};
-use crate::test::{self, Build, times};
+use crate::test::{self, Build};
 
-/// A share of the night that can run on a machine of its own.
-struct Part {
+/// A long check that can run on a machine of its own.
+pub(crate) struct Part {
     name: &'static str,
     about: &'static str,
-    /// Its budget on two cores, with the builds that no earlier part has made.
-    minutes: u64,
+    inputs: Inputs,
     work: Work,
 }
 
@@ -33,12 +35,33 @@ enum Work {
 impl Part {
     fn run(&self) -> anyhow::Result<()> {
         match self.work {
-            Work::Tests(build, _) => {
-                test::run_nightly(build, &|test| part_of(test, build) == self.name)
-            }
+            Work::Tests(build, _) => test::run_nightly(build, &|test| self.has(test, build)),
             Work::Cargo(arguments) => step(arguments, cargo(&Vec::from_iter(arguments.split(' ')))),
             Work::Function(function) => function(),
         }
+    }
+
+    /// Whether a nightly test belongs to it.
+    fn has(&self, test: &str, build: Build) -> bool {
+        let is_own = part_of(test, build) == self.name;
+        let (package, _) = test.split_once("::").unwrap_or_default();
+        assert!(!is_own || self.inputs.cover(package), "{test} is not in the inputs of its part");
+        is_own
+    }
+
+    /// Runs it, unless it has passed with these inputs. Returns whether it has run.
+    fn run_once(&self, is_forced: bool) -> anyhow::Result<bool> {
+        let state = State::of(self.name, self.inputs)?;
+        if state.has_passed() && !is_forced {
+            return Ok(false);
+        }
+
+        let ended = timed(self.name, || self.run());
+        // If a file has changed meanwhile, the result belongs to neither state.
+        if state == State::of(self.name, self.inputs)? {
+            state.record(ended.is_ok())?;
+        }
+        ended.map(|()| true)
     }
 }
 
@@ -46,23 +69,27 @@ const fn tests(prefixes: &'static [&'static str]) -> Work {
     Work::Tests(Build::Normal, prefixes)
 }
 
-const PARTS: &[Part] = &[
+const TEST_BED: Inputs = Inputs::Packages(&["splitbrain"]);
+/// The grader plants the bugs in its copy of the sources.
+const SIMULATOR: Inputs = Inputs::Packages(&["grader", "model", "sim"]);
+
+pub(crate) const NIGHTLY: &[Part] = &[
     Part {
         name: "crates",
         about: "The checker, the tracer and the store",
-        minutes: 18,
+        inputs: Inputs::Packages(&["kv*", "splitbrain-*"]),
         work: tests(&[""]),
     },
     Part {
         name: "testbed",
         about: "Tests of `splitbrain` that no other part has",
-        minutes: 20,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::"]),
     },
     Part {
         name: "applications",
         about: "Services, HTTP, commands as workloads, and upgrades",
-        minutes: 15,
+        inputs: TEST_BED,
         work: tests(&[
             "splitbrain::commands::",
             "splitbrain::composition::",
@@ -77,13 +104,13 @@ const PARTS: &[Part] = &[
     Part {
         name: "images",
         about: "Deployments from their Compose files, and replays in other places",
-        minutes: 20,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::images::", "splitbrain::places::"]),
     },
     Part {
         name: "disks",
         about: "Storage engines, crash points and lost data",
-        minutes: 10,
+        inputs: TEST_BED,
         work: tests(&[
             "splitbrain::crash_points::",
             "splitbrain::engines::",
@@ -94,115 +121,131 @@ const PARTS: &[Part] = &[
     Part {
         name: "servers",
         about: "Real servers repeat their runs, and survive random faults",
-        minutes: 15,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::traced::", "splitbrain::tried::"]),
     },
     Part {
         name: "gallery",
         about: "Each entry of the gallery",
-        minutes: 10,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::databases::"]),
     },
     Part {
         name: "project",
         about: "The project's solutions and mistakes",
-        minutes: 35,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::project::"]),
     },
     Part {
         name: "search",
         about: "Soaks find the planted bugs of nodes",
-        minutes: 15,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::search::"]),
     },
     Part {
         name: "suites",
         about: "Third-party suites agree with Linux",
-        minutes: 20,
+        inputs: TEST_BED,
         work: tests(&["splitbrain::suites::"]),
     },
     Part {
         name: "simulated",
         about: "More seeds of the simulator, and long searches of the models",
-        minutes: 10,
+        inputs: SIMULATOR,
         work: Work::Tests(Build::Simulated, &[""]),
     },
     Part {
         name: "bugs",
         about: "The store's planted bugs, each in its own scenario",
-        minutes: 10,
+        inputs: SIMULATOR,
         work: Work::Cargo("xtask score --seeds 0"),
     },
     Part {
         name: "coverage",
         about: "`random` passes, and enters each branch of recovery",
-        minutes: 15,
+        inputs: Inputs::Packages(&["sim"]),
         work: Work::Cargo("xtask coverage"),
     },
     Part {
         name: "labs",
         about: "The right and wrong solutions of all labs, and their grading",
-        minutes: 15,
+        inputs: Inputs::Packages(&[
+            "grader",
+            "kv-core",
+            "model",
+            "sim",
+            "splitbrain",
+            "splitbrain-checker",
+        ]),
         work: Work::Function(labs),
     },
     Part {
         name: "lint",
         about: "The API documentation, and the builds that CI lacks",
-        minutes: 5,
+        inputs: Inputs::Everything,
         work: Work::Cargo("xtask lint"),
     },
+];
+
+pub(crate) const PACKAGING: &[Part] = &[
     Part {
         name: "installed",
         about: "The README and the pages of the store, with installed programs",
-        minutes: 20,
+        inputs: Inputs::Everything,
         work: Work::Function(installed),
     },
     Part {
         name: "packages",
         about: "The crates, the archive, and the tutorials with only the wheel",
-        minutes: 35,
+        inputs: Inputs::Everything,
         work: Work::Function(packages),
     },
     Part {
         name: "dockerfile",
         about: "The image of the store, built from source",
-        minutes: 12,
+        inputs: Inputs::Everything,
         work: Work::Function(dockerfile),
     },
 ];
 
-/// The names of the parts, for the command line.
-pub(crate) fn names() -> PossibleValuesParser {
-    PARTS.iter().map(|part| PossibleValue::new(part.name).help(part.about)).into()
+/// The names of some parts, for the command line.
+pub(crate) fn names(parts: &[Part]) -> PossibleValuesParser {
+    parts.iter().map(|part| PossibleValue::new(part.name).help(part.about)).into()
 }
 
 /// Runs the named parts, or all if there are no names. A failure does not stop the others.
 ///
 /// # Errors
 /// Names the parts that have failed.
-pub(crate) fn run(names: &[String]) -> anyhow::Result<()> {
+pub(crate) fn run(parts: &[Part], names: &[String], is_forced: bool) -> anyhow::Result<()> {
     let is_chosen = |part: &&Part| names.is_empty() || names.iter().any(|name| name == part.name);
 
     let mut failed = Vec::new();
     let mut rows = Vec::new();
-    for part in PARTS.iter().filter(is_chosen) {
+    for part in parts.iter().filter(is_chosen) {
         let began = Instant::now();
-        if let Err(error) = timed(part.name, || part.run()) {
-            eprintln!("error: {error:#}");
-            failed.push(part.name);
-        }
-        rows.push(times::row(part.name, began.elapsed(), part.minutes));
+        let result = match part.run_once(is_forced) {
+            Ok(true) => "passed",
+            Ok(false) => "skipped: it has passed with the same inputs; --force runs it again",
+            Err(error) => {
+                eprintln!("error: {error:#}");
+                failed.push(part.name);
+                "FAILED"
+            }
+        };
+        let minutes = began.elapsed().as_secs_f64() / 60.0;
+        rows.push(format!("{minutes:>6.1} min  {:<12}  {result}", part.name));
     }
 
-    times::print_budgets(&rows);
-    ensure!(failed.is_empty(), "to repeat what failed: cargo xtask nightly {}", failed.join(" "));
+    println!("{}", rows.join("\n"));
+    ensure!(failed.is_empty(), "these parts have failed: {}", failed.join(" "));
     Ok(())
 }
 
 /// The name of the part that runs a nightly test of a build.
 fn part_of(test: &str, build: Build) -> &'static str {
     let mut matches = Vec::new();
-    for part in PARTS {
+    for part in NIGHTLY {
         if let Work::Tests(its_build, prefixes) = part.work
             && its_build == build
         {
@@ -285,15 +328,12 @@ mod tests {
 
     #[test]
     fn github_has_a_job_for_each_part() {
-        let path = root().join(".github/workflows/nightly.yml");
-        let matrix =
-            String::from_iter(PARTS.iter().map(|part| format!("{:10}- {}\n", "", part.name)));
-        assert!(std::fs::read_to_string(path).unwrap().contains(&matrix), "it lacks\n{matrix}");
-    }
-
-    #[test]
-    fn budgets_fit_into_five_hours() {
-        assert!(PARTS.iter().map(|part| part.minutes).sum::<u64>() <= 5 * 60);
+        for (parts, workflow) in [(NIGHTLY, "nightly.yml"), (PACKAGING, "release.yml")] {
+            let text = std::fs::read_to_string(root().join(".github/workflows").join(workflow));
+            let matrix =
+                String::from_iter(parts.iter().map(|part| format!("{:10}- {}\n", "", part.name)));
+            assert!(text.unwrap().contains(&matrix), "{workflow} lacks\n{matrix}");
+        }
     }
 
     #[test]

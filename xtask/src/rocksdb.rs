@@ -1,47 +1,56 @@
 //! The RocksDB of the system. The crate's own copy takes a quarter of an hour to compile.
 
+use std::path::Path;
 use std::process::Command;
 
-/// The header in which Debian's `librocksdb-dev` states its version.
-const VERSION_HEADER: &str = "/usr/include/rocksdb/version.h";
+/// Where we look for it. `.ci/install` puts that of conda-forge in the first.
+const PREFIXES: [&str; 3] = ["/opt/rocksdb", "/usr/local", "/usr"];
 
-/// Major version of the copy in the crate. RocksDB 8 has removed functions that the crate calls.
-const MAJOR: u32 = 7;
-
-/// Oldest minor version that we test: that of Debian 12.
+/// The version of the copy in the crate. An older library lacks functions that the crate calls, and
+/// the next major version may remove some.
+const MAJOR: u32 = 11;
 const OLDEST_MINOR: u32 = 8;
 
-/// Adds the engine RocksDB to a cargo command, with the system's library.
-pub(crate) fn enable(command: &mut Command) {
-    command.args(["--features", "kv-server/rocksdb"]);
-    use_installed(command);
+/// An installed RocksDB that fits the crate.
+pub(crate) struct Library {
+    prefix: &'static Path,
+}
+
+impl Library {
+    fn find() -> Option<Self> {
+        let fits = |prefix: &&Path| {
+            let header = std::fs::read_to_string(prefix.join("include/rocksdb/version.h"));
+            header.is_ok_and(|text| Version::parse(&text).is_some_and(|version| version.fits()))
+        };
+        PREFIXES.map(Path::new).into_iter().find(fits).map(|prefix| Self { prefix })
+    }
+
+    /// The library, if the machine can also generate its bindings.
+    pub(crate) fn for_tests() -> Option<Self> {
+        Self::find().filter(|_| Command::new("clang").arg("--version").output().is_ok())
+    }
+
+    /// Makes a cargo command use it.
+    pub(crate) fn link(&self, command: &mut Command) {
+        // The linker finds a directory for the architecture by itself.
+        command.env("ROCKSDB_LIB_DIR", self.prefix.join("lib"));
+        command.env("ROCKSDB_INCLUDE_DIR", self.prefix.join("include"));
+    }
 }
 
 /// Makes a cargo command use the system's library if that fits, and says which one it uses.
 pub(crate) fn choose_library(command: &mut Command) {
     if let Some(dir) = std::env::var_os("ROCKSDB_LIB_DIR") {
         eprintln!("using the RocksDB in {}, as ROCKSDB_LIB_DIR says", dir.display());
-        return;
+    } else if let Some(library) = Library::find() {
+        eprintln!("using the RocksDB in {}", library.prefix.display());
+        library.link(command);
+    } else {
+        eprintln!(
+            "using the crate's own RocksDB, which compiles for a quarter of an hour: the system \
+             has no version {MAJOR}.{OLDEST_MINOR} or later {MAJOR}.x"
+        );
     }
-
-    let header = std::fs::read_to_string(VERSION_HEADER).unwrap_or_default();
-    let reason = match Version::parse(&header) {
-        Some(version) if version.fits() => {
-            eprintln!("using the system's RocksDB {}.{}", version.major, version.minor);
-            return use_installed(command);
-        }
-        Some(Version { major, minor }) => format!(
-            "the system has {major}.{minor}, and `kv` needs {MAJOR}.{OLDEST_MINOR} or a later \
-             {MAJOR}.x"
-        ),
-        None => "the system has none (Debian 12: librocksdb-dev)".to_owned(),
-    };
-    eprintln!("using the crate's own RocksDB, which compiles for a quarter of an hour: {reason}");
-}
-
-fn use_installed(command: &mut Command) {
-    command.env("ROCKSDB_LIB_DIR", format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH));
-    command.env("ROCKSDB_INCLUDE_DIR", "/usr/include");
 }
 
 struct Version {
@@ -77,8 +86,8 @@ mod tests {
             let header = format!("#define ROCKSDB_MAJOR {major}\n#define ROCKSDB_MINOR {minor}\n");
             Version::parse(&header).unwrap().fits()
         };
-        assert!(fits(7, 8) && fits(7, 10));
-        assert!(!fits(6, 11) && !fits(7, 7) && !fits(8, 9));
+        assert!(fits(11, 8) && fits(11, 10));
+        assert!(!fits(7, 8) && !fits(11, 7) && !fits(12, 9));
         assert!(Version::parse("").is_none());
     }
 

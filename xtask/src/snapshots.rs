@@ -3,7 +3,7 @@
 use grader::files::root;
 
 use crate::steps::step;
-use crate::test::for_workspace;
+use crate::workspace::for_workspace;
 
 /// Filters for the tests that have snapshots. The programs embed what the first round writes, so
 /// they are built again for the second.
@@ -27,7 +27,7 @@ pub(crate) fn bless() -> anyhow::Result<()> {
     let with_reasons = Vec::from_iter(reasons.keys().map(String::as_str));
 
     for filters in ROUNDS.into_iter().chain([&with_reasons[..]]) {
-        let mut test = for_workspace(&["test", "--tests", "--quiet"])?;
+        let mut test = for_workspace(&["test", "--tests", "--quiet"]);
         test.args(["--", "--include-ignored"]).args(filters).env("BLESS", "1");
         step("snapshots", test)?;
     }

@@ -76,19 +76,26 @@ pub(crate) fn build_programs_with<const N: usize>(
 
 /// The same command with the lowest priority.
 pub(crate) fn with_low_priority(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    let mut nice = with_arguments(command, "nice".as_ref(), ["-n", "19"]);
+    nice.arg(command.get_program()).args(command.get_args());
+    nice
+}
+
+/// Another command line, with the variables and the directory of a command.
+pub(crate) fn with_arguments(command: &Command, program: &OsStr, arguments: [&str; 2]) -> Command {
+    let mut other = Command::new(program);
+    other.args(arguments);
 
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
+            Some(value) => other.env(name, value),
+            None => other.env_remove(name),
         };
     }
     if let Some(directory) = command.get_current_dir() {
-        nice.current_dir(directory);
+        other.current_dir(directory);
     }
-    nice
+    other
 }
 
 /// Does one named piece of work, and prints its duration.

@@ -5,14 +5,17 @@
 //! the short size it is that of `cargo sim`, otherwise a copy with planted bugs
 //! (`grader::planted`).
 //!
+//! The short size needs only Rust. The others use cargo-nextest where it is installed.
+//!
 //! A test that `cargo test` ignores gives its reason: `#[ignore = "long"]` runs from the long size
 //! on, `#[ignore = "nightly"]` only in `nightly.rs`, and `#[ignore = "needs TOOL"]` where the
 //! machine has that tool (`test/tools.rs`). A test may be both: `"long, needs ZooKeeper"`.
 
 mod libtest;
+mod nextest;
 pub(crate) mod pages;
 mod tally;
-pub(crate) mod times;
+mod times;
 pub(crate) mod tools;
 
 use std::path::Path;
@@ -27,16 +30,16 @@ use parking_lot::Mutex;
 use self::libtest::{Outcome, Test};
 use self::pages::Labs;
 use self::tally::Tally;
-pub(crate) use self::times::{Stage, Times};
-use crate::rocksdb;
-use crate::steps::{build, captured, cargo, in_parallel, simulated, timed, with_low_priority};
-use crate::{bugs, tidy};
+use self::times::Times;
+use crate::steps::{build, captured, in_parallel, simulated, timed, with_low_priority};
+use crate::workspace::{for_store, for_workspace};
+use crate::{bugs, lint, tidy};
 
 /// Packages whose integration tests run in the simulated build only.
 pub(crate) const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
 
-/// Packages that the normal build has only from the long size on.
-pub(crate) const NOT_IN_SHORT_BUILD: [&str; 3] = ["bench", "model", "sim"];
+/// Packages whose tests in the normal build belong to the long size, since it does not optimize.
+pub(crate) const SLOW_IN_NORMAL_BUILD: [&str; 3] = ["bench", "model", "sim"];
 
 /// How many tests run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,23 +51,12 @@ pub(crate) enum Size {
     Nightly,
 }
 
-impl Size {
-    /// Time after which a test counts as hanging. No test of this size comes near it.
-    fn timeout(self) -> Duration {
-        match self {
-            Self::Short => Duration::from_mins(20),
-            Self::Long => Duration::from_mins(30),
-            Self::Nightly => Duration::from_hours(3),
-        }
-    }
-}
-
 /// A share of CI that can run on a machine of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Format, lints and `cargo xtask tidy`.
+    /// `cargo xtask tidy`, and in the long size the format and the lints.
     Lint,
-    /// The store, with real processes, ZooKeeper and RocksDB.
+    /// The store, with real processes and servers. Alone, it builds no test bed.
     Store,
     /// The program `splitbrain`, with nodes, real servers and containers.
     Servers,
@@ -80,17 +72,6 @@ impl Part {
     /// Its name on the command line.
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()
-    }
-
-    fn stage(self) -> Stage {
-        match self {
-            Self::Lint => Stage::Lint,
-            Self::Store => Stage::Store,
-            Self::Servers => Stage::Servers,
-            Self::Crates => Stage::Crates,
-            Self::Simulated => Stage::Simulated,
-            Self::Examples => Stage::Examples,
-        }
     }
 
     /// The part that runs a package's tests in the normal build.
@@ -112,16 +93,14 @@ pub(crate) struct Selection<'a> {
     pub(crate) is_chosen: &'a Filter<'a>,
     /// Whether the run passes although a test lacks its tool.
     pub(crate) may_skip: bool,
-    /// Whether the build has all packages, and RocksDB. That takes minutes more the first time.
-    pub(crate) builds_all: bool,
 }
 
 /// Runs the tests, and prints their numbers in the last line. A failure does not stop the others.
-pub(crate) fn run(selection: Selection<'_>, times: Times) -> ExitCode {
-    let Selection { size, parts, is_chosen, may_skip, builds_all } = selection;
-    let run = Run { size, parts, is_chosen, builds_all, times, tally: Mutex::default() };
+pub(crate) fn run(selection: Selection<'_>) -> ExitCode {
+    let Selection { size, parts, is_chosen, may_skip } = selection;
+    let run = Run { size, parts, is_chosen, times: Times::new(), tally: Mutex::default() };
     if run.includes(Part::Lint) {
-        run.step("tidy", || tidy::check(&root()));
+        run.lint();
     }
     let ended = if size >= Size::Long {
         run.long()
@@ -142,14 +121,8 @@ pub(crate) fn run_nightly(build: Build, is_chosen: &Filter<'_>) -> anyhow::Resul
         Build::Normal => &[Part::Store, Part::Servers, Part::Crates],
         Build::Simulated => &[Part::Simulated],
     };
-    let run = Run {
-        size: Size::Nightly,
-        parts,
-        is_chosen,
-        builds_all: true,
-        times: Times::new(),
-        tally: Mutex::default(),
-    };
+    let run =
+        Run { size: Size::Nightly, parts, is_chosen, times: Times::new(), tally: Mutex::default() };
 
     let ended = run.long();
     let tally = run.finish(ended, false);
@@ -168,12 +141,22 @@ pub(crate) enum Build {
     Simulated,
 }
 
+impl Build {
+    fn title(self, name: &str) -> String {
+        if self == Self::Simulated { format!("{name}, simulated") } else { name.to_owned() }
+    }
+
+    /// Load cannot disturb a simulated test, but it can fail one with a real clock.
+    fn prioritized(self, tests: Command) -> Command {
+        if self == Self::Simulated { with_low_priority(&tests) } else { tests }
+    }
+}
+
 /// One run of the test command.
 struct Run<'a> {
     size: Size,
     parts: &'a [Part],
     is_chosen: &'a Filter<'a>,
-    builds_all: bool,
     times: Times,
     tally: Mutex<Tally>,
 }
@@ -185,10 +168,7 @@ impl Run<'_> {
 
     /// Prints the times, the errors and the numbers of the tests.
     fn finish(self, built: anyhow::Result<()>, may_skip: bool) -> Tally {
-        self.times.print_slowest();
-        if self.size == Size::Long {
-            self.times.print_stages();
-        }
+        self.times.print();
 
         let mut tally = self.tally.into_inner();
         if let Err(error) = built {
@@ -205,6 +185,19 @@ impl Run<'_> {
         tally
     }
 
+    fn lint(&self) {
+        self.step("tidy", || tidy::check(&root()));
+        if self.size == Size::Short {
+            return;
+        }
+
+        self.step("Rust's format and lints", lint::rust);
+        let name = "lints of other languages";
+        if self.has("linters", name).expect("it is in the list of tools") {
+            self.step(name, || lint::scripts::check(&root()));
+        }
+    }
+
     /// Runs the long or the nightly size.
     fn long(&self) -> anyhow::Result<()> {
         if !self.includes(Part::Simulated) && !self.includes(Part::Examples) {
@@ -215,7 +208,7 @@ impl Run<'_> {
         let programs = Programs::planted(&root(), &copy);
         in_parallel(
             || self.normal().and_then(|()| self.pages(&programs)),
-            || self.times.charge(Stage::Simulated, || self.planted(&copy, &programs)),
+            || self.planted(&copy, &programs),
         )
     }
 
@@ -242,7 +235,7 @@ impl Run<'_> {
                     continue 'pages;
                 }
             }
-            self.example(page, || pages::run(&root(), page, &programs, Labs::LookedUp));
+            self.step(page, || pages::run(&root(), page, &programs, Labs::LookedUp));
         }
         Ok(())
     }
@@ -253,36 +246,26 @@ impl Run<'_> {
             return Ok(());
         }
 
-        // Each part builds the whole workspace, since tests start the programs of other packages.
-        let test = |arguments: &[&str]| {
-            let arguments = [&["test"], arguments].concat();
-            if self.builds_all {
-                return for_workspace(&arguments);
-            }
-            let mut command = cargo(&arguments);
-            command.arg("--workspace");
-            command.args(NOT_IN_SHORT_BUILD.iter().flat_map(|package| ["--exclude", package]));
-            Ok(command)
-        };
+        // Any other part needs the whole workspace, since tests start programs of other packages.
+        let cargo = if self.parts == [Part::Store] { for_store } else { for_workspace };
 
         // A build without RocksDB lacks the tests of that engine, so they count as skipped here.
-        if self.builds_all {
+        if self.size >= Size::Long && self.includes(Part::Store) {
             self.has("RocksDB", "tests of the engine")?;
         }
 
-        let build = || timed("build", || build_tests(test(&["--tests", "--no-run"])?));
-        for program in self.times.charge(Stage::Build, build)? {
-            let part = Part::of(&program.package);
-            let is_normal =
-                program.target == "unit" || !SIMULATED_ONLY.contains(&&*program.package);
-            if is_normal && self.includes(part) {
-                self.times.charge(part.stage(), || self.test(&program, Build::Normal));
-            }
-        }
+        let test = || cargo(&["test", "--tests", "--no-run"]);
+        let mut programs = timed("build", || build_tests(test()))?;
+        programs.retain(|Executable { package, target, .. }| {
+            let is_simulated = target != "unit" && SIMULATED_ONLY.contains(&&**package);
+            let is_slow = self.size == Size::Short && SLOW_IN_NORMAL_BUILD.contains(&&**package);
+            self.includes(Part::of(package)) && !is_simulated && !is_slow
+        });
+        self.test(&test(), programs, Build::Normal)?;
 
         if self.size >= Size::Long && self.includes(Part::Examples) {
-            self.example("examples in the documentation", || {
-                captured(&mut test(&["--doc"])?).map(drop)
+            self.step("examples in the documentation", || {
+                captured(&mut cargo(&["test", "--doc"])).map(drop)
             });
         }
         Ok(())
@@ -295,10 +278,8 @@ impl Run<'_> {
         }
 
         let test = simulated(&root(), "test", &["--no-run", "-p", "sim", "--test", "it"]);
-        for program in timed("build, simulated", || build_tests(with_low_priority(&test)))? {
-            self.test(&program, Build::Simulated);
-        }
-        Ok(())
+        let programs = timed("build, simulated", || build_tests(with_low_priority(&test)))?;
+        self.test(&test, programs, Build::Simulated)
     }
 
     /// Runs the tests of the simulator and the models in a copy with planted bugs.
@@ -314,12 +295,7 @@ impl Run<'_> {
 
         // The normal build runs those of the other packages. Only the labs need them here.
         tests.retain(|program| SIMULATED_ONLY.contains(&&*program.package));
-        let run_tests = || {
-            for program in &tests {
-                self.test(program, Build::Simulated);
-            }
-            Ok(())
-        };
+        let run_tests = || self.test(&test, tests, Build::Simulated);
         if self.size == Size::Nightly {
             return run_tests();
         }
@@ -332,50 +308,61 @@ impl Run<'_> {
         })
     }
 
-    /// Runs those tests of a program that belong to this run, and counts them.
-    fn test(&self, program: &Executable, build: Build) {
-        let Executable { package, target, .. } = program;
-        let suffix = if build == Build::Simulated { ", simulated" } else { "" };
-        let title = format!("{package}, {target}{suffix}");
-
-        let outcomes = match self.execute(&title, program, build) {
-            Ok(outcomes) => outcomes,
-            Err(error) => return self.tally.lock().fail(&title, &error),
-        };
-        for Outcome { name, time, failure } in outcomes {
-            let name = format!("{package}::{name}");
-            self.count(&name, time, failure.map(|output| anyhow!("{name}\n{output}")));
-        }
-    }
-
-    fn execute(
-        &self,
-        title: &str,
-        program: &Executable,
-        build: Build,
-    ) -> anyhow::Result<Vec<Outcome>> {
-        let mut names = Vec::new();
-        for test in libtest::list(program)? {
-            if self.wants(&program.package, &test)? {
-                names.push(test.name);
+    /// Runs those tests of some programs that belong to this run, and counts them. `cargo` is the
+    /// command that has built the programs.
+    fn test(&self, cargo: &Command, programs: Vec<Executable>, build: Build) -> anyhow::Result<()> {
+        let mut chosen = Vec::new();
+        for program in programs {
+            let mut names = Vec::new();
+            for test in libtest::list(&program)? {
+                if self.wants(&program.package, &test)? {
+                    names.push(test.name);
+                }
+            }
+            if !names.is_empty() {
+                chosen.push((program, names));
             }
         }
-        if names.is_empty() {
-            return Ok(Vec::new());
+
+        if self.size > Size::Short && !chosen.is_empty() && tools::is_there("nextest")? {
+            let profile = if self.size == Size::Nightly { "nightly" } else { "default" };
+            let command = build.prioritized(nextest::command(cargo, profile, &chosen));
+            let count = chosen.iter().map(|(_, names)| names.len()).sum();
+            self.count_all(&build.title("tests"), "", || nextest::run(command, count));
+            return Ok(());
         }
 
-        // Load cannot disturb a simulated test, but it can fail one with a real clock.
-        let mut command = libtest::command(program);
-        if build == Build::Simulated {
-            command = with_low_priority(&command);
-        }
+        for (program, names) in &chosen {
+            let mut command = build.prioritized(libtest::command(program));
 
-        // Many of these sleep. In the long size, the simulated build takes the cores meanwhile.
-        if self.size == Size::Short && Part::of(&program.package) == Part::Servers {
-            let threads = 2 * std::thread::available_parallelism()?.get();
-            command.arg(format!("--test-threads={threads}"));
+            // Many of these sleep. In the long size, the simulated build takes the cores meanwhile.
+            if self.size == Size::Short && Part::of(&program.package) == Part::Servers {
+                let threads = 2 * std::thread::available_parallelism()?.get();
+                command.arg(format!("--test-threads={threads}"));
+            }
+
+            let Executable { package, target, .. } = program;
+            let title = build.title(&format!("{package}, {target}"));
+            self.count_all(&title, &format!("{package}::"), || libtest::run(command, names));
         }
-        timed(title, || libtest::run(command, &names, self.size.timeout()))
+        Ok(())
+    }
+
+    /// Runs some tests, and counts each of them, with a prefix before its name.
+    fn count_all(
+        &self,
+        title: &str,
+        prefix: &str,
+        tests: impl FnOnce() -> anyhow::Result<Vec<Outcome>>,
+    ) {
+        let outcomes = match timed(title, tests) {
+            Ok(outcomes) => outcomes,
+            Err(error) => return self.tally.lock().fail(title, &error),
+        };
+        for Outcome { name, time, failure } in outcomes {
+            let name = format!("{prefix}{name}");
+            self.count(&name, time, failure.map(|output| anyhow!("{name}\n{output}")));
+        }
     }
 
     /// Whether a test belongs to this run.
@@ -411,11 +398,6 @@ impl Run<'_> {
         Ok(is_there)
     }
 
-    /// Runs a step of the part `examples`.
-    fn example(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
-        self.times.charge(Stage::Examples, || self.step(name, work));
-    }
-
     /// Runs a step that counts as one test.
     fn step(&self, name: &str, work: impl FnOnce() -> anyhow::Result<()>) {
         let began = Instant::now();
@@ -439,24 +421,25 @@ impl Run<'_> {
     }
 }
 
-/// A cargo command for all packages, with the features of the tests. Clippy is its compiler: a
-/// separate `cargo clippy` would take half as long again.
-pub(crate) fn for_workspace(arguments: &[&str]) -> anyhow::Result<Command> {
-    let clippy = Path::new(env!("CARGO")).with_file_name("clippy-driver");
-    ensure!(clippy.exists(), "this needs Clippy; run `rustup component add clippy`");
-
-    let mut command = cargo(arguments);
-    command.arg("--workspace").env("RUSTC_WORKSPACE_WRAPPER", clippy);
-    if tools::is_there("RocksDB")? {
-        rocksdb::enable(&mut command);
-    }
-    Ok(command)
-}
-
 /// Runs a cargo command that builds tests. Returns the test programs, those of unit tests first.
 fn build_tests(command: Command) -> anyhow::Result<Vec<Executable>> {
     let mut programs = build(command)?;
     programs.retain(|program| program.target != "bin");
     programs.sort_by(|a, b| (&b.target, &a.package).cmp(&(&a.target, &b.package)));
     Ok(programs)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum as _;
+
+    use super::*;
+
+    #[test]
+    fn github_has_a_job_for_each_part() {
+        let parts: Vec<String> = Part::value_variants().iter().map(|part| part.name()).collect();
+        let matrix = format!("part: [{}]", parts.join(", "));
+        let workflow = std::fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
+        assert!(workflow.contains(&matrix), "ci.yml lacks `{matrix}`");
+    }
 }

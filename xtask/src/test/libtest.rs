@@ -1,17 +1,12 @@
 //! Lists and runs the tests of a test program, through the JSON interface of libtest.
-//!
-//! cargo-nextest cannot take this over. It does not select tests by the reason in `#[ignore]`, and
-//! the test command must work with nothing but Rust.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
-use std::process::{ChildStdout, Command, Stdio};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cargo_metadata::libtest::{SuiteEvent, TestEvent, TestMessage};
+use cargo_metadata::libtest::{TestEvent, TestMessage};
 use grader::programs::Executable;
 use serde::Deserialize;
 
@@ -70,54 +65,41 @@ pub(super) fn list(program: &Executable) -> anyhow::Result<Vec<Test>> {
 /// Runs the named tests with a [`command`], whether they are ignored or not.
 ///
 /// # Errors
-/// If the program ends before each of them has an outcome, or is killed because none has ended
-/// within `timeout`. A failed test is no error.
-pub(super) fn run(
-    mut command: Command,
-    names: &[String],
-    timeout: Duration,
-) -> anyhow::Result<Vec<Outcome>> {
+/// If the program ends before each of them has an outcome. A failed test is no error.
+pub(super) fn run(mut command: Command, names: &[String]) -> anyhow::Result<Vec<Outcome>> {
     assert!(!names.is_empty(), "without a name, all tests would run");
     command.args(["--report-time", "--include-ignored", "--exact"]).args(names);
-    let mut log = tempfile::tempfile()?;
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log.try_clone()?);
+
+    // The programs that a test starts may print the cause of its failure there.
+    let log = tempfile::NamedTempFile::new()?;
+    let outcomes = outcomes_of(command.stderr(log.as_file().try_clone()?), names.len());
+    if !outcomes.as_ref().is_ok_and(|all| all.iter().all(|test| test.failure.is_none())) {
+        eprint!("{}", String::from_utf8_lossy(&std::fs::read(log)?));
+    }
+    outcomes
+}
+
+/// Runs a command that reports this many tests in the JSON of libtest.
+///
+/// # Errors
+/// If an outcome is missing, or the command fails although no test has.
+pub(super) fn outcomes_of(command: &mut Command, count: usize) -> anyhow::Result<Vec<Outcome>> {
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut program = command.spawn().context("cannot start the tests")?;
-    let lines = lines_of(program.stdout.take().context("the output is a pipe")?);
 
     let mut results = Results::default();
-    let mut deadline = Instant::now() + timeout;
-    let has_timed_out = loop {
-        match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(line) if results.add(&line) => deadline = Instant::now() + timeout,
-            Ok(_) => {}
-            Err(error) => break error == RecvTimeoutError::Timeout,
-        }
-    };
-    if has_timed_out {
-        program.kill()?;
+    for line in BufReader::new(program.stdout.take().context("it is a pipe")?).split(b'\n') {
+        results.add(&String::from_utf8_lossy(&line?));
     }
     let status = program.wait()?;
 
-    let mut stderr = Vec::new();
-    log.rewind().and_then(|()| log.read_to_end(&mut stderr))?;
-    let stderr = String::from_utf8_lossy(&stderr);
-    let Results { outcomes, running, has_failed, stdout } = results;
-    if has_failed {
-        eprint!("{stderr}"); // The programs that a test starts may have printed the cause there.
-    }
-
-    let running = Vec::from_iter(running).join(", ");
+    let Results { outcomes, running } = results;
+    let has_failed = outcomes.iter().any(|test| test.failure.is_some());
     ensure!(
-        !has_timed_out,
-        "no test has ended for {timeout:?}, so the program was killed; these hang: {running}\n\
-         {stdout}{stderr}"
-    );
-    ensure!(
-        outcomes.len() == names.len() && (status.success() || has_failed),
-        "the program ended after {} of {} tests ({status}); these were running: {running}\n\
-         {stdout}{stderr}",
+        outcomes.len() == count && (status.success() || has_failed),
+        "the program ended after {} of {count} tests ({status}); these were running: {}",
         outcomes.len(),
-        names.len(),
+        Vec::from_iter(running).join(", "),
     );
     Ok(outcomes)
 }
@@ -128,15 +110,11 @@ struct Results {
     outcomes: Vec<Outcome>,
     /// The names of the tests that have begun, and not ended.
     running: BTreeSet<String>,
-    has_failed: bool,
-    stdout: String,
 }
 
 impl Results {
-    /// Adds a line of the output. Returns whether a test has ended.
-    fn add(&mut self, line: &str) -> bool {
-        self.stdout.extend([line, "\n"]);
-
+    /// Adds a line of the output.
+    fn add(&mut self, line: &str) {
         let (name, seconds, failure) = match message(line) {
             Some(TestMessage::Test(TestEvent::Ok { name, exec_time, .. })) => {
                 (name, exec_time, None)
@@ -146,34 +124,18 @@ impl Results {
             })) => (name, exec_time, Some(stdout.into_iter().chain(message).collect())),
             Some(TestMessage::Test(TestEvent::Started { name })) => {
                 self.running.insert(name);
-                return false;
+                return;
             }
-            // CI may end the job before the timeout does, and its log must name the test.
             Some(TestMessage::Test(TestEvent::Timeout { name })) => {
                 eprintln!("   still running after a minute: {name}");
-                return false;
+                return;
             }
-            Some(TestMessage::Suite(SuiteEvent::Failed { .. })) => {
-                self.has_failed = true;
-                return false;
-            }
-            _ => return false,
+            _ => return,
         };
 
         self.running.remove(&name);
         self.outcomes.push(Outcome { name, time: Duration::from_secs_f32(seconds), failure });
-        true
     }
-}
-
-/// The lines of a pipe, as they arrive.
-fn lines_of(pipe: ChildStdout) -> Receiver<String> {
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        let mut lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
-        lines.try_for_each(|line| sender.send(String::from_utf8_lossy_owned(line)))
-    });
-    receiver
 }
 
 /// The message at the end of a line. A program that a test has started may have written the rest.
@@ -188,7 +150,6 @@ mod tests {
     const SOURCE: &str = r#"
         #[test] fn exits() { std::process::exit(0) }
         #[test] #[ignore = "long"] fn fails() { panic!("the cause") }
-        #[test] fn hangs() { loop { std::thread::park() } }
         #[test] fn prints() { std::process::Command::new("printf").arg("{").status().unwrap(); }
     "#;
 
@@ -205,12 +166,9 @@ mod tests {
         };
 
         let reasons = list(&program).unwrap().into_iter().map(|test| test.ignore_message);
-        assert_eq!(Vec::from_iter(reasons), ["", "long", "", ""]);
+        assert_eq!(Vec::from_iter(reasons), ["", "long", ""]);
 
-        let hung = run(command(&program), &["hangs".to_owned()], Duration::from_secs(2));
-        assert!(hung.unwrap_err().to_string().contains("these hang: hangs\n"));
-
-        let run = |name: &str| run(command(&program), &[name.to_owned()], Duration::from_mins(1));
+        let run = |name: &str| run(command(&program), &[name.to_owned()]);
         assert_eq!(run("prints").unwrap()[0].failure, None);
         assert!(run("fails").unwrap()[0].failure.as_ref().unwrap().contains("the cause"));
         assert!(run("exits").unwrap_err().to_string().contains("after 0 of 1 tests"));

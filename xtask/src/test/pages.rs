@@ -6,7 +6,7 @@
 //! in a `console` block, which does not run.
 //!
 //! The caller supplies the programs, so `cargo sim`, `cargo model` and `cargo splitbrain` compile
-//! nothing. CI takes those of the tests, and the nightly installs them as a user does.
+//! nothing. CI takes those of the tests, and `packaging` installs them as a user does.
 //! `cargo xtask` only looks up its command, since those two are what it would run.
 
 use std::collections::BTreeMap;

@@ -7,6 +7,8 @@ use anyhow::Context;
 use grader::files::root;
 use parking_lot::Mutex;
 
+use crate::rocksdb::Library;
+
 /// Something that a machine may lack.
 struct Tool {
     name: &'static str,
@@ -31,7 +33,11 @@ const TOOLS: &[Tool] = &[
     Tool { name: "Docker", probe: "docker info" },
     Tool { name: "Docker and Redis", probe: "docker info && command -v redis-server" },
     Tool { name: "git", probe: "command -v git" },
-    Tool { name: "RocksDB", probe: "test -f /usr/include/rocksdb/c.h" },
+    Tool { name: "nextest", probe: "cargo nextest --version" },
+    Tool {
+        name: "linters",
+        probe: "ruff --version && mypy --version && shellcheck --version && command -v gofmt",
+    },
     Tool { name: "ZooKeeper", probe: "test -f /usr/share/java/zookeeper.jar && command -v java" },
     Tool { name: "grpcio-reflection", probe: "python3 -c 'import grpc_reflection'" },
     Tool { name: "grpcio-tools", probe: "python3 -c 'import grpc_tools'" },
@@ -130,6 +136,10 @@ const TOOLS: &[Tool] = &[
 /// # Errors
 /// If there is no tool of this name.
 pub(crate) fn is_there(name: &str) -> anyhow::Result<bool> {
+    if name == "RocksDB" {
+        return Ok(Library::for_tests().is_some());
+    }
+
     // Hundreds of tests ask, and a probe can take a second.
     static ANSWERS: Mutex<BTreeMap<&str, bool>> = Mutex::new(BTreeMap::new());
     if let Some(is_there) = ANSWERS.lock().get(name) {

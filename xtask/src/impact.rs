@@ -1,4 +1,5 @@
-//! The packages that a change of some files can affect.
+//! The packages that a change of some files can affect. `cargo xtask check` selects its tests by
+//! that, and a long check learns from it whether its inputs have changed.
 //!
 //! A file belongs to the innermost package around it. [`SHARED`] lists the files that other
 //! packages read. A file that neither rule covers, such as `Cargo.lock`, affects all packages.
@@ -16,6 +17,7 @@ const SHARED: &[(&str, &[&str])] = &[
     ("README.md", &["splitbrain"]),
     ("action.yml", &["splitbrain"]),
     ("checker/test", &["splitbrain"]),
+    ("checker/testdata/", &["grader"]),
     ("checker/tests/it/browser/", &["model"]),
     ("checker/tests/it/garbage/", &["kv"]),
     ("course/labs/", &["grader"]),
@@ -33,19 +35,17 @@ const SHARED: &[(&str, &[&str])] = &[
     ("docs/testbed/glossary.md", &["splitbrain-testbed"]),
     ("examples/", &["splitbrain"]),
     ("examples/counter.rs", &["kv"]),
+    ("kv/core/", &["grader"]),
     ("kv/etcd/proto/", &["xtask"]),
     ("kv/fuzz/", &["kv-core", "sim"]),
     ("kv/proto/", &["xtask"]),
     ("kv/server/tests/it/support/", &["kv"]),
     ("kv/tests/it/bounded/", &["bench"]),
-    ("scenarios/", &["splitbrain", "splitbrain-testbed"]),
-    ("scenarios/suite/", &["sim"]),
-    ("scenarios/systems/kv.toml", &["sim"]),
+    ("scenarios/", &["bench", "sim", "splitbrain", "splitbrain-hosts", "splitbrain-search"]),
+    ("scenarios/", &["splitbrain-testbed"]),
     ("sim/bugs/", &["grader"]),
+    ("testbed/cli/tests/cheats/", &["grader"]),
 ];
-
-/// The store's tests start their servers with this package. Its own tests cover that.
-const STARTS_SERVERS: &str = "splitbrain-hosts";
 
 /// Packages, each with those whose programs its tests run. Cargo does not know of these.
 const RUNS_PROGRAMS: &[(&str, &[&str])] = &[("splitbrain", &["kv-flat", "kv-server"])];
@@ -62,30 +62,28 @@ struct Package {
 }
 
 /// The packages of the repository.
-pub(super) struct Workspace(Vec<Package>);
+pub(crate) struct Workspace(Vec<Package>);
 
 /// What a change means for each package.
-pub(super) struct Impact {
+pub(crate) struct Impact {
     /// The packages that own or read a changed file.
-    pub(super) changed: Names,
+    pub(crate) changed: Names,
     /// These, and the packages whose code or tests depend on changed code.
-    pub(super) affected: Names,
-    /// Those of the affected packages that use changed code only to set their tests up.
-    pub(super) only_set_up: Names,
-    pub(super) unaffected: Names,
+    pub(crate) affected: Names,
+    pub(crate) unaffected: Names,
 }
 
 impl Impact {
     /// Whether the minutes of an optimized build of the simulator are well spent. It is the main
     /// test of the store, but adds little to the tests of the test bed.
-    pub(super) fn needs_simulator(&self) -> bool {
+    pub(crate) fn needs_simulator(&self) -> bool {
         let is_of_store = |package: &String| package == "sim" || package.starts_with("kv");
         self.affected.contains("sim") && self.changed.iter().any(is_of_store)
     }
 }
 
 impl Workspace {
-    pub(super) fn load() -> anyhow::Result<Self> {
+    pub(crate) fn load() -> anyhow::Result<Self> {
         let metadata = MetadataCommand::new().current_dir(root()).no_deps().exec()?;
 
         let mut packages = Vec::new();
@@ -111,7 +109,7 @@ impl Workspace {
     }
 
     /// The impact of changing these files, which are given by their paths in the repository.
-    pub(super) fn impact(&self, files: &[String]) -> Impact {
+    pub(crate) fn impact(&self, files: &[String]) -> Impact {
         let mut changed = Names::new();
         let mut rebuilt = Names::new();
         for file in files {
@@ -140,17 +138,10 @@ impl Workspace {
         }
 
         let mut affected = &changed | &rebuilt;
-        let has_new_set_up = rebuilt.remove(STARTS_SERVERS);
         affected.extend(self.names(|package| !package.dev_dependencies.is_disjoint(&rebuilt)));
 
-        let starts_servers = self
-            .names(|package| has_new_set_up && package.dev_dependencies.contains(STARTS_SERVERS));
-        let mut only_set_up = &starts_servers - &affected;
-        only_set_up.retain(|package| package.starts_with("kv"));
-        affected.extend(starts_servers);
-
         let unaffected = self.names(|package| !affected.contains(&package.name));
-        Impact { changed, affected, only_set_up, unaffected }
+        Impact { changed, affected, unaffected }
     }
 
     fn owner(&self, file: &str) -> Option<&Package> {
@@ -165,6 +156,8 @@ impl Workspace {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use grader::files::tracked;
     use regex::Regex;
 
@@ -176,7 +169,9 @@ mod tests {
         let impact = |file: &str| workspace.impact(&[file.to_owned()]);
 
         for (file, affected, unaffected, needs_simulator) in [
-            ("testbed/world/src/lib.rs", "splitbrain", "kv", false),
+            ("testbed/world/src/lib.rs", "splitbrain", "kv-server", false),
+            ("testbed/core/src/lib.rs", "splitbrain-hosts", "kv-server", false),
+            ("testbed/clients/src/lib.rs", "splitbrain", "splitbrain-hosts", false),
             ("testbed/tracer/tests/it/main.rs", "splitbrain-tracer", "splitbrain", false),
             ("kv/core/src/lib.rs", "kv-server", "splitbrain-tracer", true),
             ("kv/server/src/main.rs", "kv-server", "kv-core", false),
@@ -191,35 +186,62 @@ mod tests {
             assert!(impact.unaffected.contains(unaffected), "{file}");
             assert_eq!(impact.needs_simulator(), needs_simulator, "{file}");
         }
-        assert!(impact("testbed/world/src/lib.rs").only_set_up.contains("kv-server"));
-        assert!(impact("kv/src/lib.rs").only_set_up.is_empty());
         assert!(impact("Cargo.lock").unaffected.is_empty());
     }
 
+    /// The paths that a file of a package refers to: as a link, or in a string of Rust that is
+    /// relative to the file, the package or the repository.
+    fn named_paths(root: &Path, package: &Package, file: &str) -> Vec<PathBuf> {
+        static PATH: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new(r#"["}]/?((?:\.\./|[\w.-]+/)[\w./-]+)["\\ ]"#).unwrap());
+
+        let file = root.join(file);
+        let mut paths = Vec::new();
+        if file.is_symlink() {
+            paths.push(file);
+        } else if file.extension().is_some_and(|extension| extension == "rs") {
+            let text = std::fs::read_to_string(&file).unwrap_or_default();
+            let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+            for found in code.flat_map(|line| PATH.captures_iter(line)) {
+                let dirs = [file.parent().unwrap(), &root.join(&package.dir), root];
+                paths.extend(dirs.map(|dir| dir.join(&found[1])));
+            }
+        }
+        paths.iter().filter_map(|path| path.canonicalize().ok()).collect()
+    }
+
     #[test]
-    fn file_affects_each_package_that_names_its_path() {
+    fn file_affects_each_package_that_names_it_or_its_directory() {
         let workspace = Workspace::load().unwrap();
-        let relative_path = Regex::new(r#"["}]/?(\.\./[\w./-]+)""#).unwrap();
         let root = root().canonicalize().unwrap();
+        let files = tracked(&root).unwrap();
 
-        let mut missing = BTreeSet::new();
-        for source in tracked(&root).unwrap().iter().filter(|file| file.ends_with(".rs")) {
-            let Some(reader) = workspace.owner(source) else { continue };
-            let text = std::fs::read_to_string(root.join(source)).unwrap_or_default();
-
-            for found in relative_path.captures_iter(&text) {
-                let dirs = [Path::new(source).parent().unwrap(), &reader.dir];
-                let paths = dirs.map(|dir| root.join(dir).join(&found[1]).canonicalize());
-                for path in paths.iter().flatten().filter(|path| path.is_file()) {
-                    let Ok(file) = path.strip_prefix(&root) else { continue };
-                    let file = file.display().to_string();
-                    let impact = workspace.impact(std::slice::from_ref(&file));
-                    if !impact.affected.contains(&reader.name) {
-                        missing.insert((file, &reader.name));
-                    }
+        let mut named = BTreeSet::new();
+        for file in &files {
+            // Every part of xtask names the files on which it works. Any long check depends on it.
+            let Some(reader) = workspace.owner(file).filter(|owner| owner.name != "xtask") else {
+                continue;
+            };
+            for path in named_paths(&root, reader, file) {
+                // A directory around the package only leads to another path.
+                if let Ok(path) = path.strip_prefix(&root)
+                    && !reader.dir.starts_with(path)
+                    && !path.starts_with(&reader.dir)
+                {
+                    named.insert((path.to_owned(), &reader.name));
                 }
             }
         }
-        assert!(missing.is_empty(), "add these to SHARED: {missing:?}");
+
+        let mut missing = BTreeSet::new();
+        for (path, reader) in named {
+            let affects = |file: &String| {
+                workspace.impact(std::slice::from_ref(file)).affected.contains(reader)
+            };
+            if !files.iter().filter(|file| Path::new(file).starts_with(&path)).all(affects) {
+                missing.insert((path, reader));
+            }
+        }
+        assert!(missing.is_empty(), "add these to SHARED: {missing:#?}");
     }
 }
