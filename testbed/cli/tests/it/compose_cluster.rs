@@ -9,9 +9,8 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const README: &str = include_str!("../../../../README.md");
 const GUIDE: &str = include_str!("../../../../docs/store/compose.md");
 
-/// Sets up a site like a clone after `offline-images.sh`, but without the image of the store.
+/// Sets up a site like a clone after `offline-images.sh`, but with its own name for the store's image.
 const SET_UP: &str = r#"
-strip -o docker/bin/kv bin/kv
 chmod -R a+rX docker
 echo "COMPOSE_PROJECT_NAME=readme-$$" >> .env
 echo "KV_IMAGE=localhost/splitbrain/readme-$$" >> .env
@@ -33,7 +32,7 @@ impl Project {
             site.privileged_shell(&format!("cp -r {REPOSITORY}/{file} .")).assert(0, &[]);
         }
 
-        offline_images(&site.path(""), &["--only", "base", "--only", "zookeeper"]);
+        offline_images(&site.path(""), &["--binary", "bin/kv"]);
         site.privileged_shell(&format!("set -e {SET_UP}")).assert(0, &[]);
         Self(site)
     }

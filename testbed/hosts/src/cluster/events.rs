@@ -125,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn event_of_an_older_node_is_refused() {
+    fn event_without_its_fields_is_refused() {
         let clock = MachineClock::start();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("events.jsonl");
-        let event = r#"{"index":1,"node":1,"event":"lost","shard":0,"after":2}"#;
+        let event = r#"{"index":1,"node":1,"event":"synced","shard":0}"#;
         std::fs::write(&path, format!("{event}\n")).unwrap();
         let error = EventTail::new(path, None).new_events(&clock).unwrap_err().to_string();
-        assert!(error.contains("the event \"lost\" is now called \"data_lost\""), "{error}");
+        assert!(error.contains("epoch"), "{error}");
     }
 }
