@@ -123,7 +123,13 @@ pub(crate) fn check(history: &History, records: &NodeEventIndex<'_>) -> Verdict 
     if gaps.is_empty() {
         return Verdict::unknown("the `shard_record` event is missing");
     }
-    if let Some(reason) = gaps.into_iter().find_map(Result::err) {
+
+    // A write right after the last fault can succeed before the links count as healed.
+    let is_open = |reason: &NoGap| match reason {
+        NoGap::NoWrites { shard } => !writes.ends_with_success(*shard),
+        _ => true,
+    };
+    if let Some(reason) = gaps.into_iter().filter_map(Result::err).find(is_open) {
         return Verdict::unknown(reason.to_string());
     }
     writes.unplaced().map_or(Verdict::Holds, Verdict::unknown)
@@ -202,6 +208,19 @@ impl<'a, 'e> Writes<'a, 'e> {
             .operations()
             .iter()
             .filter(move |write| write.is_write() && self.shard(write) == Some(shard))
+    }
+
+    /// Whether the last change of the faults has left enough members of a shard healthy, and its
+    /// last write was sent after that change and has succeeded.
+    fn ends_with_success(&self, shard: u32) -> bool {
+        let eras = Health::of(self.records, shard, LossyLinks::Up).unwrap_or_default();
+        let mut periods = eras.iter().flat_map(|health| health.periods().into_keys());
+        let ends_healthy = periods.any(|period| period.to == u64::MAX);
+
+        let last_change = self.records.conditions.last().map_or(0, |event| event.time);
+        let has_succeeded =
+            |write: &Operation| write.is_ok() && write.invocation.time >= last_change;
+        ends_healthy && self.of(shard).last().is_some_and(has_succeeded)
     }
 
     /// Reason why not every write could be checked, if there is one.
