@@ -89,6 +89,20 @@ fn finding_does_not_pass_with_other_code_paths() {
     site.shell("bin/splitbrain run bug").assert(3, &["recorded run: PYTHONPATH"]);
 }
 
+/// Version 0.4 has written the archive's finding. Its scenarios have the target `second_leader`,
+/// and no `origin`.
+#[test]
+#[ignore = "needs virtual time"]
+fn finding_of_version_0_4_replays_and_tests_a_fix() {
+    let site = Site::new();
+    fs::write(site.path("old.tar.gz"), include_bytes!("../finding-of-0.4.tar.gz")).unwrap();
+    site.shell("tar xzf old.tar.gz").assert(0, &[]);
+
+    site.line("replay bug --trust").assert(1, &["the same operations"]);
+    site.line("run bug --trust").fails(&["echo"], &[]);
+    site.line("run bug --trust -- fixed").assert(0, &[]);
+}
+
 /// Version 0.5 has written the archive's finding, with `PYTHONPATH=lib`, and with `--env` for
 /// `MODE=buggy` and `DB_PASSWORD=made-up-4711`.
 #[test]
