@@ -9,7 +9,7 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const README: &str = include_str!("../../../../README.md");
 const GUIDE: &str = include_str!("../../../../docs/store/compose.md");
 
-/// Sets up a site like a clone after `offline-images.sh`, but with its own name for the store's image.
+/// Sets up a site like a clone after `offline-images.sh`, with its own name for the image.
 const SET_UP: &str = r#"
 chmod -R a+rX docker
 echo "COMPOSE_PROJECT_NAME=readme-$$" >> .env
