@@ -32,9 +32,9 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
         lint::of_simulator()?;
     }
 
-    // These are too slow without optimization. Those of the simulator have a build of their own.
+    // These are too slow without optimization.
     for package in SLOW_IN_NORMAL_BUILD {
-        if package != "sim" && has_own_build(&impact, package) {
+        if impact.changed.contains(package) {
             step(package, cargo(&["test", "--release", "-p", package]))?;
         }
     }
@@ -43,8 +43,7 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     parts.extend(impact.needs_simulator().then_some(Part::Simulated));
     let is_chosen = |test: &str| {
         let (package, _) = test.split_once("::").unwrap_or_default();
-        let has_run = package != "sim" && SLOW_IN_NORMAL_BUILD.contains(&package);
-        (impact.affected.contains(package) && !is_only_linted(&impact, package) && !has_run)
+        (impact.affected.contains(package) && !is_only_linted(&impact, package))
             || test.starts_with(VERDICTS)
     };
     let selection =
@@ -55,14 +54,12 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     Ok(code)
 }
 
-/// Whether a package that the short size lacks is worth a build for its tests.
-fn has_own_build(impact: &Impact, package: &str) -> bool {
-    if package == "sim" { impact.needs_simulator() } else { impact.changed.contains(package) }
-}
-
 /// Whether the tests of an affected package would add too little for their time.
 fn is_only_linted(impact: &Impact, package: &str) -> bool {
-    SLOW_IN_NORMAL_BUILD.contains(&package) && !has_own_build(impact, package)
+    if package == "sim" {
+        return !impact.needs_simulator();
+    }
+    SLOW_IN_NORMAL_BUILD.contains(&package) && !impact.changed.contains(package)
 }
 
 /// The last commit that this branch shares with its upstream, or else with `main`.

@@ -41,8 +41,17 @@ const SHARED: &[(&str, &[&str])] = &[
     ("kv/proto/", &["xtask"]),
     ("kv/server/tests/it/support/", &["kv"]),
     ("kv/tests/it/bounded/", &["bench"]),
-    ("scenarios/", &["bench", "sim", "splitbrain", "splitbrain-hosts", "splitbrain-search"]),
-    ("scenarios/", &["splitbrain-testbed"]),
+    (
+        "scenarios/",
+        &[
+            "bench",
+            "sim",
+            "splitbrain",
+            "splitbrain-hosts",
+            "splitbrain-search",
+            "splitbrain-testbed",
+        ],
+    ),
     ("sim/bugs/", &["grader"]),
     ("testbed/cli/tests/cheats/", &["grader"]),
 ];

@@ -39,7 +39,7 @@ use crate::{bugs, lint, tidy};
 pub(crate) const SIMULATED_ONLY: [&str; 2] = ["model", "sim"];
 
 /// Packages whose tests in the normal build belong to the long size, since it does not optimize.
-pub(crate) const SLOW_IN_NORMAL_BUILD: [&str; 3] = ["bench", "model", "sim"];
+pub(crate) const SLOW_IN_NORMAL_BUILD: [&str; 2] = ["bench", "model"];
 
 /// How many tests run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
