@@ -50,10 +50,9 @@ enum Format {
 }
 
 /// A format that [`convert`] writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     /// JSON Lines: one object a line.
-    #[value(alias = "json")]
     Jsonl,
     /// EDN: one map a line, as in Jepsen's `history.edn`.
     Edn,

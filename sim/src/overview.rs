@@ -80,7 +80,7 @@ fn run(
 ) -> Result<Report, Error> {
     let scenarios: Vec<&[Batch]> =
         all_batches.chunk_by(|one, next| one.file.scenario.id == next.file.scenario.id).collect();
-    let mut summaries = Vec::new();
+    let mut cases = Vec::new();
     let mut example = None;
 
     eprint!("Running {} fault scenarios against our store:", scenarios.len());
@@ -88,7 +88,7 @@ fn run(
         let reports = run_all(backend, batches, config, &|_, _| {})?;
         let summary = Report::of_runs(batches, &reports, &config.again);
 
-        for ((batch, reports), summary) in batches.iter().zip(&reports).zip(&summary.batches) {
+        for ((batch, reports), summary) in batches.iter().zip(&reports).zip(summary.batches()) {
             remove_runs_without_page(config, batch, reports, &summary.pages)?;
 
             if example.is_none() && summary.variant == Fencing::None.name() {
@@ -98,13 +98,13 @@ fn run(
         }
         write_pages(backend, config, batches, &summary)?;
 
-        summaries.extend(summary.batches);
+        cases.extend(summary.cases);
         show_progress(index + 1, scenarios.len());
     }
     eprintln!("\n");
 
-    let total = Report::of_batches(summaries);
-    print(&Tally::of(&total.batches).to_string());
+    let total = Report::of_cases(cases);
+    print(&Tally::of(&total).to_string());
     print(&example.unwrap_or_default());
     if let Some(out) = &config.out {
         let index = Matrix::new(&total, backend.name(), Path::new("")).write(out)?;

@@ -5,6 +5,7 @@ use std::fmt;
 use checker::Guarantee;
 use checker::text::counted;
 use kv_core::Fencing;
+use testbed::output::report::Report;
 use testbed::output::summary::BatchSummary;
 
 /// Maximum number of unexpected results that are listed. The page of the runs has all.
@@ -28,9 +29,9 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn of(batches: &[BatchSummary]) -> Self {
+    pub(super) fn of(report: &Report) -> Self {
         let mut tally = Self::default();
-        for batch in batches {
+        for batch in report.batches() {
             tally.add(batch);
         }
         tally

@@ -114,7 +114,7 @@ fn vacuous_workload_is_refused() {
     );
     assert_eq!(
         workload("ops_per_second = 0.0"),
-        "bad.toml:3: ops_per_second is 0.0; allowed: 0.0001 to 10000.0"
+        "bad.toml:3: ops_per_second is 0; allowed: 0.0001 to 10000"
     );
     assert_eq!(workload("duration = \"0s\""), "bad.toml:3: duration is 0us; allowed: 1s to 1h");
 }

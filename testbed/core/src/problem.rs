@@ -20,6 +20,9 @@ const SYNONYMS: [(&str, &str); 5] = [
     ("duration", "for"),
 ];
 
+/// Stands for the name of a field, which the type of its value does not know.
+const UNNAMED: &str = "the value";
+
 /// Position in the text of a file, in bytes.
 pub type Span = Range<usize>;
 
@@ -98,6 +101,11 @@ impl Problem {
         Self::Range { field: field.to_owned(), given: given.to_string(), allowed: allowed.into() }
     }
 
+    /// The same while a value is deserialized. [`LineError`] adds the name of the field.
+    pub(crate) fn out_of_bounds(given: impl ToString, allowed: String) -> Self {
+        Self::range(UNNAMED, given, allowed)
+    }
+
     /// Creates the error for a field that contradicts another. `why` continues a sentence that
     /// begins with the field's name.
     pub fn contradiction(field: &str, why: impl Into<String>) -> Self {
@@ -135,7 +143,15 @@ pub(crate) fn contradiction<T>(
 #[must_use]
 pub fn of_toml(error: toml::de::Error) -> (Span, Problem) {
     let message = error.message().trim().replace('\n', "; ");
-    (error.span().unwrap_or(0..0), unknown_name(&message).unwrap_or(Problem::Invalid(message)))
+    let problem = unknown_name(&message).or_else(|| out_of_bounds(&message));
+    (error.span().unwrap_or(0..0), problem.unwrap_or(Problem::Invalid(message)))
+}
+
+/// Reads a [`Problem::out_of_bounds`], which serde has turned into text.
+fn out_of_bounds(message: &str) -> Option<Problem> {
+    let rest = message.strip_prefix(UNNAMED)?.strip_prefix(" is ")?;
+    let (given, allowed) = rest.split_once("; allowed: ")?;
+    Some(Problem::out_of_bounds(given, allowed.to_owned()))
 }
 
 /// Reads an error about an unknown field or variant. Serde reports these only as text.

@@ -16,8 +16,8 @@ use search::pool;
 use testbed::error::Error;
 use testbed::judge::{Judge, Outcome};
 use testbed::notice;
-use testbed::output::matrix::{Matrix, Row};
-use testbed::output::report::{Case, Report};
+use testbed::output::matrix::Matrix;
+use testbed::output::report::Report;
 use testbed::output::run_dir::{self, Reproduction};
 use testbed::run::backend::Backend;
 use testbed::run::redaction::masked;
@@ -196,18 +196,16 @@ fn execute(host: Host, agenda: Agenda<'_>) -> Result<ExitCode, Error> {
         let _ = unfinished(Outcome::Error, &error.to_string()); // The first error matters.
     })?;
 
-    let mut matrix = Matrix::new(&report, backend.name(), dir);
+    let matrix = |report: &Report| Matrix::new(report, backend.name(), dir);
     print(&report.to_string());
     if flags.matrix || (is_suite && host.is_some()) {
-        print(&format!("\n{}", matrix.text()));
+        print(&format!("\n{}", matrix(&report).text()));
     }
-
-    report.cases.extend(left_out.iter().map(skipped));
-    matrix.rows.extend(left_out);
+    report.cases.extend(left_out);
 
     // The index links only to pages that exist, so it comes last.
     let first = write_pages(backend, &config, &batches, &report);
-    let written = matrix.write(&root).and_then(|index| {
+    let written = matrix(&report).write(&root).and_then(|index| {
         print_pages(&report, &index, first?.as_deref());
         Ok(())
     });
@@ -236,7 +234,7 @@ fn runner_config(
 /// Prints the paths of the page of all runs, and of the page to look at first.
 fn print_pages(report: &Report, index: &Path, first: Option<&Path>) {
     if let Some(page) = first
-        && matches!(&report.batches[..], [only] if only.seeds == 1)
+        && report.batches().map(|batch| batch.seeds).eq([1])
     {
         print(&format!("    report: {}\n", page.display()));
         return;
@@ -245,16 +243,6 @@ fn print_pages(report: &Report, index: &Path, first: Option<&Path>) {
     print(&format!("All runs: {}\n", index.display()));
     if let Some(page) = first {
         print(&format!("The run to look at first: {}\n", page.display()));
-    }
-}
-
-/// The case of a scenario that was left out.
-fn skipped(row: &Row) -> Case {
-    Case {
-        class: row.system.clone(),
-        name: row.scenario.clone(),
-        reason: row.why.clone().unwrap_or_default(),
-        ..Case::default()
     }
 }
 
@@ -320,7 +308,7 @@ pub fn write_pages(
     let Some(out) = &config.out else { return Ok(None) };
 
     let mut first: Option<((Outcome, bool), PathBuf)> = None;
-    for (batch, summary) in batches.iter().zip(&report.batches) {
+    for (batch, summary) in batches.iter().zip(report.batches()) {
         let rank = (summary.judgement.outcome, summary.replay.is_some());
         for (place, seed) in summary.pages.iter().enumerate() {
             // The page of a pass is not worth further replays.

@@ -56,8 +56,8 @@ impl Run {
     /// What is wrong with it, in a line.
     pub(super) fn reason(&self) -> String {
         let summary = summary(&self.file, &self.report);
-        let guarantees = &summary.batches[0].guarantees;
-        let unexpected = || guarantees.iter().filter(|row| !row.outcome.is_success());
+        let guarantees = || summary.batches().flat_map(|batch| &batch.guarantees);
+        let unexpected = || guarantees().filter(|row| !row.outcome.is_success());
 
         // The verdicts on a run that was cut short would only distract.
         let violated = unexpected().find(|row| row.violated > 0).filter(|_| !self.runs_away());

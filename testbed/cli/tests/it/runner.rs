@@ -187,7 +187,7 @@ fn a_panic_and_a_node_that_stops_are_reported_and_do_not_end_the_others() {
     assert_eq!(report.failures, [stopped]);
 
     let summary = summary(Flaw::Panics, &scenario(""), 5);
-    assert_eq!(summary.batches[0].failed.len(), 5);
+    assert_eq!(summary.batches().next().unwrap().failed.len(), 5);
     assert!(summary.to_string().contains("and 2 more seeds failed"), "{}", summary.to_string());
 }
 

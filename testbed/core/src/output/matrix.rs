@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::judge::Outcome;
 use crate::output::report::{Case, Report};
 use crate::output::run_dir::{check_replaceable, write_file};
-use crate::output::summary::{BatchSummary, Tally};
+use crate::output::summary::Tally;
 use crate::run::runner::Batch;
 use crate::spec::scenario::Expectation;
 
@@ -116,22 +116,11 @@ impl Matrix {
     /// matrix.
     #[must_use]
     pub fn new(report: &Report, backend: &str, dir: &Path) -> Self {
-        let row = |batch: &BatchSummary| Row {
-            scenario: batch.scenario.clone(),
-            system: batch.label.clone(),
-            backend: backend.to_owned(),
-            dir: dir.join(&batch.dir),
-            outcome: Some(batch.judgement.outcome),
-            why: match batch.failed.first() {
-                Some(failed) => failed.why.first().cloned(),
-                None => batch.reason().filter(|_| batch.judgement.outcome == Outcome::Inconclusive),
-            },
-            seeds: batch.seeds,
-            failed: batch.failed.len(),
-            pages: batch.pages.clone(),
-            cells: batch.guarantees.iter().map(cell).collect(),
+        let row = |case| {
+            let row = Row::of_case(case);
+            Row { backend: backend.to_owned(), dir: dir.join(&row.dir), ..row }
         };
-        Self { rows: report.batches.iter().map(row).collect(), soaks: Vec::new() }
+        Self { rows: report.cases.iter().map(row).collect(), soaks: Vec::new() }
     }
 
     /// Creates the matrix of batches that have no results, for this reason.
@@ -214,16 +203,29 @@ impl Matrix {
 }
 
 impl Row {
-    /// The entry of a result that has no cells, such as that of a finding.
+    /// The entry of a result. Only a scenario that has run has cells.
     #[must_use]
     pub fn of_case(case: &Case) -> Self {
-        Self {
+        let row = Self {
             scenario: case.name.clone(),
             system: case.class.clone(),
             outcome: case.outcome(),
             why: Some(case.reason.clone()),
             seeds: case.runs as usize,
             ..Self::default()
+        };
+        let Some(batch) = &case.batch else { return row };
+
+        Self {
+            dir: batch.dir.clone(),
+            why: match batch.failed.first() {
+                Some(failed) => failed.why.first().cloned(),
+                None => batch.reason().filter(|_| row.outcome == Some(Outcome::Inconclusive)),
+            },
+            failed: batch.failed.len(),
+            pages: batch.pages.clone(),
+            cells: batch.guarantees.iter().map(cell).collect(),
+            ..row
         }
     }
 

@@ -34,9 +34,6 @@ pub struct Report {
     pub cases: Vec<Case>,
     /// Remarks on the whole.
     pub notes: Vec<String>,
-    /// Of scenarios: the verdicts of each check.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub batches: Vec<BatchSummary>,
     /// Of soaks: what each has tested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tested: Vec<Table>,
@@ -64,6 +61,9 @@ pub struct Case {
     /// The directory of its finding, if it has one.
     #[serde(skip)]
     pub finding: Option<PathBuf>,
+    /// Of a scenario that has run: the verdicts of each check.
+    #[serde(skip)]
+    pub batch: Option<BatchSummary>,
 }
 
 /// Facts under a heading.
@@ -88,7 +88,6 @@ impl Report {
             headline: Some(headline.into()),
             cases: Vec::new(),
             notes: Vec::new(),
-            batches: Vec::new(),
             tested: Vec::new(),
         }
     }
@@ -116,7 +115,7 @@ impl Report {
     pub fn of_runs(batches: &[Batch], runs: &[Vec<SeedReport>], again: &Reproduction) -> Self {
         let summaries =
             batches.iter().zip(runs).map(|(batch, runs)| BatchSummary::new(batch, runs, again));
-        Self::of_batches(summaries.collect())
+        Self::of_cases(summaries.map(Case::from).collect())
     }
 
     /// The same for runs that an error may have ended early.
@@ -140,21 +139,9 @@ impl Report {
         Ok(report)
     }
 
-    /// The report of batches that are summarized already.
-    #[must_use]
-    pub fn of_batches(batches: Vec<BatchSummary>) -> Self {
-        let case = |batch: &BatchSummary| Case {
-            class: batch.label.clone(),
-            name: batch.scenario.clone(),
-            judgement: Some(batch.judgement.clone()),
-            reason: batch.reason().unwrap_or_default(),
-            runs: batch.seeds as u64,
-            title: batch.title(),
-            details: batch.details(),
-            finding: None,
-        };
-        let cases = batches.iter().map(case).collect();
-        Self { batches, ..Self::of_cases(cases) }
+    /// The summaries of those cases that are scenarios, in the order of their batches.
+    pub fn batches(&self) -> impl Iterator<Item = &BatchSummary> {
+        self.cases.iter().filter_map(|case| case.batch.as_ref())
     }
 
     /// The end of the text, for a command that has printed its cases one by one.
@@ -173,6 +160,9 @@ impl Report {
         report.headline.get_or_insert_with(|| report.cases[0].title.clone());
 
         let mut json = serde_json::json!(report);
+        if self.batches().next().is_some() {
+            json["batches"] = serde_json::json!(Vec::from_iter(self.batches()));
+        }
         Redaction::of_secrets().json(&mut json);
         format!("{json:#}\n")
     }
@@ -186,6 +176,22 @@ impl Case {
     }
 }
 
+impl From<BatchSummary> for Case {
+    fn from(batch: BatchSummary) -> Self {
+        Self {
+            class: batch.label.clone(),
+            name: batch.scenario.clone(),
+            judgement: Some(batch.judgement.clone()),
+            reason: batch.reason().unwrap_or_default(),
+            runs: batch.seeds as u64,
+            title: batch.title(),
+            details: batch.details(),
+            finding: None,
+            batch: Some(batch),
+        }
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Table { title, rows, .. } in &self.tested {
@@ -194,7 +200,7 @@ impl fmt::Display for Report {
         }
 
         // Batches may come by the hundred, and then form a table.
-        let gap = if self.batches.is_empty() { "\n" } else { "" };
+        let gap = if self.batches().next().is_none() { "\n" } else { "" };
         self.cases.iter().try_for_each(|case| write!(f, "{gap}{case}"))?;
         f.write_str(&self.conclusion())
     }

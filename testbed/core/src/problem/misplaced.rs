@@ -1,11 +1,11 @@
-//! Recognizes a right field in the wrong table.
+//! Finds the field that an error is about, and recognizes a right field in the wrong table.
 //!
 //! In TOML a line belongs to the last header above it, so this happens whenever someone appends a
 //! top-level field to a file. The schema of the format says where the field belongs.
 
 use toml::de::{DeTable, DeValue};
 
-use super::{Problem, Span, similar_field};
+use super::{Problem, Span, UNNAMED, similar_field};
 use crate::schema::{Format, Table};
 
 /// A key of a file.
@@ -19,7 +19,12 @@ struct Entry<'a> {
 }
 
 /// Adds the table to which a field belongs, if the error is about a field in another one.
-pub(super) fn explain(format: Format, text: &str, span: Span, problem: Problem) -> (Span, Problem) {
+pub(super) fn explain(
+    format: Format,
+    text: &str,
+    span: Span,
+    mut problem: Problem,
+) -> (Span, Problem) {
     let Ok(document) = DeTable::parse(text) else { return (span, problem) };
     let document = DeValue::Table(document.into_inner());
     let mut entries = Vec::new();
@@ -32,6 +37,11 @@ pub(super) fn explain(format: Format, text: &str, span: Span, problem: Problem) 
         _ => !entry.is_table && (entry.key_at == span || entry.value_at == span),
     });
     let Some(entry) = culprit else { return (span, problem) };
+    if let Problem::Range { field, .. } = &mut problem
+        && field == UNNAMED
+    {
+        entry.name.clone_into(field);
+    }
 
     // Where users choose the keys, one may have the name of some remote field by chance.
     let depth_max = match &problem {

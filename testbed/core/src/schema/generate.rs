@@ -102,6 +102,7 @@ fn adapt_to_toml(schema: &mut Schema) {
     // Strict validators refuse formats such as `uint16`. The descriptions have the defaults.
     keywords.shift_remove("format");
     keywords.shift_remove("default");
+    keywords.shift_remove("writeOnly");
     if let Some(Value::String(description)) = keywords.get_mut("description") {
         *description = description.replace('\n', " ");
     }

@@ -1,12 +1,12 @@
 //! Limits on the statistics of a run. They apply to every workload.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::check::{Check, entries};
 use crate::units::HumanDuration;
 
 /// `[limits]` of a scenario.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Limits {

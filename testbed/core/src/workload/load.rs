@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::problem::Problem;
 use crate::units::HumanDuration;
 
 /// Maximum of a `factor`.
@@ -25,8 +26,31 @@ pub struct LoadChange {
 }
 
 /// The changes of a run, in the order of their times. The factor begins as 1.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[serde(try_from = "Vec<LoadChange>")]
 pub struct Load(pub Vec<LoadChange>);
+
+impl TryFrom<Vec<LoadChange>> for Load {
+    type Error = Problem;
+
+    fn try_from(changes: Vec<LoadChange>) -> Result<Self, Problem> {
+        if !changes.is_sorted_by(|one, next| one.at < next.at) {
+            let why = "needs times that increase; sort its entries";
+            return Err(Problem::contradiction("load", why));
+        }
+
+        for LoadChange { at, factor } in &changes {
+            if at.0 > Duration::from_hours(1) {
+                return Err(Problem::range("at", at, "at most 1h"));
+            }
+            if !(0.0..=FACTOR_MAX).contains(factor) {
+                return Err(Problem::range("factor", factor, format!("0 to {FACTOR_MAX}")));
+            }
+        }
+        Ok(Self(changes))
+    }
+}
 
 impl Load {
     /// Sets the factor from a time on, in place of all later changes.

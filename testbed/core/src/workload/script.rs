@@ -5,13 +5,11 @@
 //! "lease" }]`. A step does not state the value to write: as in every run, each write has a unique
 //! value.
 
-use std::fmt;
 use std::time::Duration;
 
 use checker::Level;
 
 use super::operation::Function;
-use crate::units::HumanDuration;
 
 /// One operation of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,20 +59,5 @@ impl Step {
             Function::WRITE => "set",
             _ => self.function.name(),
         }
-    }
-}
-
-/// Formats the step as in a file.
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, key, .. } = self;
-        let at = HumanDuration(self.at);
-        let verb = self.verb();
-
-        write!(f, "{{ at = \"{at}\", client = {client}, {verb} = \"{key}\"")?;
-        if let Some(level) = self.level {
-            write!(f, ", level = \"{}\"", level_name(level))?;
-        }
-        f.write_str(" }")
     }
 }

@@ -169,7 +169,7 @@ pub enum Values {
 pub const EMPTY_VALUE: i64 = i32::MAX as i64;
 
 /// Relative frequencies of the operations. They need not add up to 100.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Mix {
@@ -180,9 +180,16 @@ pub struct Mix {
     /// Deletes.
     pub delete: u32,
     /// Compare-and-sets.
+    #[serde(skip_serializing_if = "is_zero")]
     pub cas: u32,
     /// Scans of all keys, or of those with a prefix.
+    #[serde(skip_serializing_if = "is_zero")]
     pub scan: u32,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(share: &u32) -> bool {
+    *share == 0
 }
 
 /// A key of random operations. Most are short. The others are what clients also use: capitals,
@@ -205,7 +212,7 @@ pub fn key_number(key: &str) -> u32 {
 }
 
 /// Relative frequencies of the read levels. They need not add up to 100.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Levels {

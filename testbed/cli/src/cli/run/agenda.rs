@@ -6,7 +6,7 @@ use search::fit;
 use serde_json::json;
 use testbed::error::Error;
 use testbed::notice;
-use testbed::output::matrix::Row;
+use testbed::output::report::Case;
 use testbed::output::run_dir;
 use testbed::run::backend::Backend;
 use testbed::run::repeat::hash;
@@ -43,7 +43,7 @@ pub(super) struct Agenda<'a> {
     pub(super) backend: &'a dyn Backend,
     pub(super) is_suite: bool,
     pub(super) batches: Vec<Batch>,
-    pub(super) left_out: Vec<Row>,
+    pub(super) left_out: Vec<Case>,
 }
 
 impl<'a> Agenda<'a> {
@@ -83,9 +83,9 @@ impl<'a> Agenda<'a> {
         }
 
         if agenda.batches.is_empty()
-            && let Some(Row { why: Some(why), .. }) = agenda.left_out.first()
+            && let Some(Case { reason, .. }) = agenda.left_out.first()
         {
-            return Err(Error::Usage(format!("no scenario of the suite applies: {why}")));
+            return Err(Error::Usage(format!("no scenario of the suite applies: {reason}")));
         }
 
         for selected in systems {
@@ -107,8 +107,8 @@ impl<'a> Agenda<'a> {
 
         for kind in &untested {
             let suffix = format!(".{kind}");
-            let row = self.left_out.iter().find(|row| row.scenario.ends_with(&suffix));
-            if let Some(why) = row.and_then(|row| row.why.as_ref()) {
+            if let Some(case) = self.left_out.iter().find(|case| case.name.ends_with(&suffix)) {
+                let why = &case.reason;
                 return Err(Error::Usage(format!("cannot run the workload {kind}: {why}")));
             }
         }
@@ -118,8 +118,8 @@ impl<'a> Agenda<'a> {
 
     /// Prints what is left out, and which results will say little about their system.
     pub(super) fn print_notes(&self) {
-        for Row { scenario, system, why, .. } in &self.left_out {
-            notice!("left out: {scenario} on {system}: {}", why.as_deref().unwrap_or_default());
+        for Case { name, class, reason, .. } in &self.left_out {
+            notice!("left out: {name} on {class}: {reason}");
         }
 
         for Batch { file, seeds } in &self.batches {
@@ -221,13 +221,8 @@ impl<'a> Agenda<'a> {
     }
 
     fn leave_out(&mut self, scenario: &str, system: String, why: &Error) {
-        self.left_out.push(Row {
-            scenario: scenario.to_owned(),
-            system,
-            backend: self.backend.name().to_owned(),
-            why: Some(why.to_string()),
-            ..Row::default()
-        });
+        let (name, reason) = (scenario.to_owned(), why.to_string());
+        self.left_out.push(Case { class: system, name, reason, ..Case::default() });
     }
 
     fn add_batch(&mut self, batch: Batch) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use search::batch::{RunnerConfig, run_until_error};
 use testbed::error::Error;
 use testbed::judge::Outcome;
 use testbed::output::report::Report;
+use testbed::output::summary::BatchSummary;
 use testbed::run::runner::check_started;
 use testbed::workload::WorkloadKind;
 
@@ -53,8 +54,12 @@ pub(crate) fn report_of(
 
     // The command line cannot replay a workload that is written in Rust.
     if flags.selection.workload.is_some() {
-        report.batches.iter_mut().for_each(|batch| batch.replay = None);
-        report = Report { notes: report.notes, ..Report::of_batches(report.batches) };
+        let case = |batch: &BatchSummary| {
+            let mut batch = batch.clone();
+            batch.replay = None;
+            batch.into()
+        };
+        report.cases = report.batches().map(case).collect();
     }
     report.notes.extend(page.map(|page| format!("the run to look at first is {}", page.display())));
     Ok(report)

@@ -3,10 +3,12 @@
 //! A disk can be left in far too many states to try them all. Few of them tell much, as Pillai et
 //! al. found ("All file systems are not created equal", OSDI 2014).
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The unsynced changes that survive a power loss.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, strum::Display)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::Display,
+)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]

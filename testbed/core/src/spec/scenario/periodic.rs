@@ -138,8 +138,12 @@ impl Periodic {
     /// The field of a scenario file.
     #[must_use]
     pub fn to_toml(&self) -> String {
+        format!("nemesis = {}", inline(&self.written()))
+    }
+
+    pub(super) fn written(&self) -> WrittenPeriodic {
         let faults = self.faults.iter().map(|recurring| recurring.name()).collect();
-        format!("nemesis = {}", inline(&WrittenPeriodic { faults, interval: self.interval }))
+        WrittenPeriodic { faults, interval: self.interval }
     }
 
     /// The actions of the system that recur, each with some target.

@@ -3,15 +3,12 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-
 use super::change::{ROLLBACK, UPGRADE};
 use super::fault::lookup::is_tolerated;
 use super::{Dimension, DiskFault, FaultKind, Scenario, StepFault};
 use crate::name::Name;
 use crate::problem::{Problem, choices};
 use crate::spec::system::ArgumentKind;
-use crate::units::HumanDuration;
 
 /// What each seed draws.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -29,22 +26,6 @@ pub struct Random {
 }
 
 impl Random {
-    /// The field of a scenario file.
-    pub(super) fn to_toml(&self) -> String {
-        let quiet_period = HumanDuration(self.quiet_period);
-        let mut fields = format!("faults = {}, quiet_period = \"{quiet_period}\"", self.faults);
-        if !self.vary.is_empty() {
-            fields += &format!(", vary = {}", json!(self.vary));
-        }
-        if let Some(kinds) = &self.kinds {
-            fields += &format!(", kinds = {}", json!(kinds));
-        }
-        if let Some(fault) = self.at_steps {
-            fields += &format!(", at_steps = {}", json!(fault));
-        }
-        format!("random = {{ {fields} }}")
-    }
-
     /// The common faults, and the actions that take nodes. A simulator has its own way to draw
     /// commands.
     pub fn drawable_kinds(scenario: &Scenario) -> impl Iterator<Item = FaultKind> {

@@ -22,7 +22,7 @@ pub use self::trust::is_harmless_setting;
 pub use self::workload::default_availability_timeout;
 use super::file::{self, WrittenPeriodic};
 use super::{Cluster, Draws, Periodic, Random, Scenario, ScenarioFile, SystemUnderTest, Transport};
-use crate::problem::{LineError, Located, Problem, deserialize, of_toml, out_of_range};
+use crate::problem::{LineError, Located, Problem, deserialize, of_toml};
 use crate::schema::Format;
 use crate::spec::system::Source;
 use crate::units::HumanDuration;
@@ -54,12 +54,14 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
     }
     let kinds = faults::take_kinds(&sut.system, document.get_mut());
     let expect = document.get_ref().get("expect").cloned();
+    let name_at = document.get_ref().get("name").map_or(0..0, Spanned::span);
+    let places = workload::Places::of(document.get_ref());
 
     let written: file::File =
         deserialize(document).map_err(|error| faults::with_kinds(&sut.system, error))?;
-    if written.name.get_ref().trim().is_empty() || written.name.get_ref().contains(char::is_control)
-    {
-        return Err(out_of_range(&written.name, "name", "one line that says what happens"));
+    if written.name.trim().is_empty() || written.name.contains(char::is_control) {
+        let given = format!("{:?}", written.name);
+        return Err((name_at, Problem::range("name", given, "one line that says what happens")));
     }
 
     let mut scenario = Scenario {
@@ -67,15 +69,15 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
         variant: sut.system.base().name,
         id: sut.scenario_id(id),
         source: source.to_owned(),
-        title: written.name.into_inner(),
+        title: written.name,
         seed: written.seed,
         // A saved run without a date has had the fixed one.
         date: sut.date.or(written.date).or(sut.today.filter(|_| written.seed.is_none())),
         origin: written.origin,
-        known_failures: written.known_failures,
+        known_failures: written.known_failures.unwrap_or_default(),
         disk_model: written.disk_model,
         crash_state: written.crash_state,
-        old_disks: written.old_disks,
+        old_disks: written.old_disks.unwrap_or(false),
         generated: super::GeneratedFaults::default(),
         limits: Limits::default(),
         cluster: Cluster { nodes: 0, parameters: BTreeMap::new() },
@@ -90,9 +92,9 @@ fn scenario(sut: &SystemUnderTest, id: &str, source: &str, text: &str) -> Locate
 
     let has_faults = !written.fault.is_empty() || written.rolling.is_some();
     let gets_faults = has_faults || written.random.is_some() || written.nemesis.is_some();
-    let is_replaced = workload::is_replaced(&scenario, written.workload.as_ref());
+    let is_replaced = workload::is_replaced(&scenario, &written.workload);
     let rest = workload::RestOfFile { has_sections, gets_faults, is_replaced };
-    scenario.workload = workload::read(&scenario, written.workload, rest)?;
+    scenario.workload = workload::read(&scenario, written.workload, &places, rest)?;
 
     if let Some(written) = written.rolling {
         scenario.faults = upgrade::rolling(&mut scenario, written)?;
@@ -137,9 +139,6 @@ fn random(
                    the script";
         return refuse(Problem::contradiction("random", why));
     }
-    if !(1..=100).contains(&faults) {
-        return refuse(Problem::range("faults", faults, "1 to 100"));
-    }
 
     let most = workload.duration.saturating_sub(ROOM_FOR_FAULTS);
     if quiet_period.0 > most || workload.duration < ROOM_FOR_FAULTS {
@@ -152,7 +151,7 @@ fn random(
     {
         return refuse(problem);
     }
-    Ok(Random { faults, quiet_period: quiet_period.0, vary, kinds, at_steps })
+    Ok(Random { faults: faults.0, quiet_period: quiet_period.0, vary, kinds, at_steps })
 }
 
 fn nemesis(

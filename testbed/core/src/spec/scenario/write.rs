@@ -1,18 +1,23 @@
 //! Writes a scenario as a file, with all fields and in the usual order.
 //!
-//! The layout is written by hand, since people read and edit these files. The serializer would
-//! give each inline table, and each step of a script, a section of its own.
+//! The text of a scenario must stay the same in later releases, since a soak finds its stored tally
+//! by the hash of that text.
 
 use std::fmt::{self, Write};
 
+use serde::Serialize;
+use toml::Spanned;
+use toml_edit::{Array, DocumentMut};
+
 use super::fault::written::inline;
-use super::{Draws, End, Scenario, ScheduledFault, Start};
+use super::file::bounded::{Number, Rate, Time, ValueSize};
+use super::{Draws, End, Random, Scenario, ScheduledFault, Start, file};
 use crate::spec::system::CAN_LOSE;
 use crate::units::{ByteSize, HumanDuration};
+use crate::workload::Function;
 use crate::workload::limits::Limits;
-use crate::workload::settings::{
-    ClientCapabilities, Levels, Mix, Setting, Values, WorkloadSettings,
-};
+use crate::workload::script::{Step, level_name};
+use crate::workload::settings::Levels;
 
 /// The text of a scenario's file.
 pub(super) fn write(scenario: &Scenario, draws: &Draws) -> String {
@@ -22,10 +27,12 @@ pub(super) fn write(scenario: &Scenario, draws: &Draws) -> String {
 }
 
 fn sections(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
-    head(text, scenario, draws)?;
+    write!(text, "{}", head(scenario, draws))?;
     cluster(text, scenario)?;
-    workload(text, scenario)?;
-    limits(text, scenario.limits)?;
+    write!(text, "\n[workload]\n{}", workload(scenario))?;
+    if scenario.limits != Limits::default() {
+        write!(text, "\n[limits]\n{}", lines(&scenario.limits))?;
+    }
 
     for scheduled in &scenario.faults {
         fault(text, scheduled)?;
@@ -34,36 +41,49 @@ fn sections(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Resul
     expectations(text, scenario)
 }
 
-/// Writes the fields before the first table.
-fn head(text: &mut String, scenario: &Scenario, draws: &Draws) -> fmt::Result {
-    writeln!(text, "name = {}", inline(&scenario.title))?;
-    if let Some(seed) = scenario.seed {
-        writeln!(text, "seed = {seed}")?;
+/// The fields of a struct, each on one line.
+fn lines(fields: &impl Serialize) -> DocumentMut {
+    toml_edit::ser::to_document(fields).expect("TOML has such values")
+}
+
+/// Positions are not written, so any will do.
+fn anywhere<T>(value: T) -> Spanned<T> {
+    Spanned::new(0..0, value)
+}
+
+/// The fields before the first table.
+fn head(scenario: &Scenario, draws: &Draws) -> DocumentMut {
+    let random = |random: &Random| file::Random {
+        faults: Number(random.faults),
+        quiet_period: HumanDuration(random.quiet_period),
+        vary: random.vary.clone(),
+        kinds: random.kinds.clone(),
+        at_steps: random.at_steps,
+    };
+    let (random, nemesis) = match draws {
+        Draws::Nothing => (None, None),
+        Draws::Random(limits) => (Some(anywhere(random(limits))), None),
+        Draws::Periodic(nemesis) => (None, Some(anywhere(nemesis.written()))),
+    };
+
+    let mut lines = lines(&file::File {
+        name: scenario.title.clone(),
+        seed: scenario.seed,
+        date: scenario.date,
+        origin: scenario.origin,
+        known_failures: Some(scenario.known_failures.clone()).filter(|known| !known.is_empty()),
+        random,
+        nemesis,
+        crash_state: scenario.crash_state,
+        old_disks: scenario.old_disks.then_some(true),
+        disk_model: scenario.disk_model,
+        ..file::File::default()
+    });
+    if let Some(random) = lines.get_mut("random").and_then(|random| random.as_inline_table_mut()) {
+        let lists = random.iter_mut().filter_map(|(_, value)| value.as_array_mut());
+        lists.for_each(|list| begin_each_with("", list));
     }
-    if let Some(date) = scenario.date {
-        writeln!(text, "date = \"{date}\"")?;
-    }
-    if let Some(origin) = &scenario.origin {
-        writeln!(text, "origin = {}", inline(origin))?;
-    }
-    if !scenario.known_failures.is_empty() {
-        writeln!(text, "known_failures = {}", inline(&scenario.known_failures))?;
-    }
-    match draws {
-        Draws::Nothing => {}
-        Draws::Random(random) => writeln!(text, "{}", random.to_toml())?,
-        Draws::Periodic(nemesis) => writeln!(text, "{}", nemesis.to_toml())?,
-    }
-    if let Some(state) = scenario.crash_state {
-        writeln!(text, "crash_state = \"{state}\"")?;
-    }
-    if scenario.old_disks {
-        writeln!(text, "old_disks = true")?;
-    }
-    if let Some(model) = scenario.disk_model {
-        writeln!(text, "disk_model = \"{model}\"")?;
-    }
-    Ok(())
+    lines
 }
 
 fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
@@ -84,137 +104,68 @@ fn cluster(text: &mut String, scenario: &Scenario) -> fmt::Result {
     Ok(())
 }
 
-fn limits(text: &mut String, limits: Limits) -> fmt::Result {
-    if limits == Limits::default() {
-        return Ok(());
-    }
+fn workload(scenario: &Scenario) -> DocumentMut {
+    let settings = &scenario.workload;
 
-    let number = |number: f64| format!("{number:?}");
-    let length = |length: HumanDuration| inline(&length);
-    let fields = [
-        ("availability", limits.availability.map(number)),
-        ("msgs_per_op", limits.msgs_per_op.map(number)),
-        ("median_latency", limits.median_latency.map(length)),
-        ("max_latency", limits.max_latency.map(length)),
-        ("max_outage", limits.max_outage.map(length)),
-        ("max_election", limits.max_election.map(length)),
-    ];
-
-    writeln!(text, "\n[limits]")?;
-    for (name, value) in fields {
-        if let Some(value) = value {
-            writeln!(text, "{name} = {value}")?;
-        }
-    }
-    Ok(())
-}
-
-fn workload(text: &mut String, scenario: &Scenario) -> fmt::Result {
-    let workload = &scenario.workload;
-    let client = &scenario.client_capabilities();
-
-    writeln!(text, "\n[workload]\nkind = {}", inline(&workload.kind.source()))?;
-    writeln!(text, "clients = {}", workload.clients)?;
-
-    // A setting that the workload does not obey would be refused when the file is read.
-    let counts = [
-        (Setting::Keys, "keys", workload.keys),
-        (Setting::TxnLength, "max_txn_length", workload.max_txn_length),
-        (Setting::WritesPerKey, "max_writes_per_key", workload.max_writes_per_key),
-    ];
-    for (setting, name, count) in counts {
-        if workload.kind.obeys(setting, client) {
-            writeln!(text, "{name} = {count}")?;
-        }
-    }
-
-    operations(text, workload, client)?;
-    writeln!(text, "duration = \"{}\"", HumanDuration(workload.duration))?;
-    writeln!(text, "deadline = \"{}\"", HumanDuration(workload.deadline))?;
-
-    if let Some(shortest) = workload.min_duration.filter(|time| *time < workload.duration) {
-        writeln!(text, "min_duration = \"{}\"", HumanDuration(shortest))?;
-    }
-    if let Some(timeout) = workload.timeout {
-        writeln!(text, "timeout = \"{}\"", HumanDuration(timeout))?;
-    }
-    if let Some(judge) = workload.judge {
-        writeln!(text, "judge = \"{judge}\"")?;
-    }
-    if let Some(min_ok) = workload.stated_min_ok {
-        writeln!(text, "min_ok = {min_ok}")?;
-    }
-    if !workload.skip.is_zero() {
-        writeln!(text, "skip = \"{}\"", HumanDuration(workload.skip))?;
-    }
-    if !workload.load.0.is_empty() {
-        writeln!(text, "load = {}", inline(&workload.load.0))?;
-    }
-    if workload.readers > 0 {
-        writeln!(text, "readers = {}", workload.readers)?;
-    }
-    if workload.together {
-        writeln!(text, "together = true")?;
-    }
-    if workload.burst > 1 {
-        writeln!(text, "burst = {}", workload.burst)?;
-    }
-    if workload.values != Values::Unique {
-        writeln!(text, "values = {}", serde_json::json!(workload.values))?;
-    }
-    if workload.value_bytes > 0 {
-        writeln!(text, "value_bytes = \"{}\"", ByteSize(workload.value_bytes))?;
-    }
-
-    if workload.kind.is_eventual() {
-        writeln!(text, "convergence = \"{}\"", HumanDuration(workload.convergence))?;
-    }
-    if workload.pace > 1 {
-        writeln!(text, "pace = {}", workload.pace)?;
-    }
     // The deadline of the system stays in its file, so that a finding follows a change of it.
-    if let Some(timeout) = workload.recovery_timeout
-        && Some(timeout) != scenario.variant().recovery_timeout()
-    {
-        writeln!(text, "recovery_timeout = \"{}\"", HumanDuration(timeout))?;
+    let of_system = scenario.variant().recovery_timeout();
+    let recovery_timeout = settings.recovery_timeout.filter(|time| Some(*time) != of_system);
+
+    let mut written = file::Workload {
+        kind: Some(settings.kind.source()),
+        clients: Some(Number(settings.clients)),
+        keys: Some(Number(settings.keys)),
+        max_txn_length: Some(Number(settings.max_txn_length)),
+        max_writes_per_key: Some(Number(settings.max_writes_per_key)),
+        script: (!settings.script.is_empty()).then(|| settings.script.iter().map(step).collect()),
+        mix: Some(settings.mix),
+        levels: Some(settings.levels).filter(|levels| *levels != Levels::default()),
+        ops_per_second: Some(Rate(settings.ops_per_second)),
+        duration: Some(Time(settings.duration)),
+        deadline: Some(Time(settings.deadline)),
+        min_duration: settings.min_duration.filter(|time| *time < settings.duration).map(Time),
+        timeout: settings.timeout.map(Time),
+        judge: settings.judge,
+        min_ok: settings.stated_min_ok,
+        skip: (!settings.skip.is_zero()).then_some(Time(settings.skip)),
+        load: (!settings.load.0.is_empty()).then(|| settings.load.clone()),
+        readers: Some(Number(settings.readers)),
+        together: settings.together.then_some(true),
+        burst: (settings.burst > 1).then_some(Number(settings.burst)),
+        values: Some(settings.values),
+        value_bytes: (settings.value_bytes > 0)
+            .then_some(ValueSize(ByteSize(settings.value_bytes))),
+        convergence: Some(Time(settings.convergence)),
+        pace: (settings.pace > 1).then_some(Number(settings.pace)),
+        recovery_timeout: recovery_timeout.map(Time),
+        availability_timeout: Some(Time(settings.availability_timeout)),
+    };
+    written.remove_beside_script();
+    written.remove_inapplicable(&settings.kind, &scenario.client_capabilities());
+
+    let mut lines = lines(&written);
+    if let Some(steps) = lines.get_mut("script").and_then(|script| script.as_array_mut()) {
+        begin_each_with("\n    ", steps);
+        steps.set_trailing_comma(true);
+        steps.set_trailing("\n");
     }
-    writeln!(text, "availability_timeout = \"{}\"", HumanDuration(workload.availability_timeout))
+    lines
 }
 
-/// Writes the script, or the parameters of random operations.
-fn operations(
-    text: &mut String,
-    workload: &WorkloadSettings,
-    client: &ClientCapabilities,
-) -> fmt::Result {
-    if !workload.script.is_empty() {
-        writeln!(text, "script = [")?;
-        for step in &workload.script {
-            writeln!(text, "    {step},")?;
-        }
-        return writeln!(text, "]");
-    }
+fn begin_each_with(space: &str, list: &mut Array) {
+    list.iter_mut().for_each(|element| element.decor_mut().set_prefix(space));
+}
 
-    if workload.kind.obeys(Setting::Operations, client) {
-        let Mix { get, set, delete, cas, scan } = workload.mix;
-        write!(text, "mix = {{ get = {get}, set = {set}, delete = {delete}")?;
-        for (name, share) in [("cas", cas), ("scan", scan)] {
-            if share > 0 {
-                write!(text, ", {name} = {share}")?;
-            }
-        }
-        writeln!(text, " }}")?;
-
-        let Levels { lease, quorum, local, replica } = workload.levels;
-        if workload.levels != Levels::default() {
-            writeln!(
-                text,
-                "levels = {{ lease = {lease}, quorum = {quorum}, local = {local}, \
-                 replica = {replica} }}"
-            )?;
-        }
-    }
-    writeln!(text, "ops_per_second = {:?}", workload.ops_per_second)
+fn step(step: &Step) -> Spanned<file::Step> {
+    let key_of = |function| (step.function == function).then(|| step.key.clone());
+    anywhere(file::Step {
+        at: HumanDuration(step.at),
+        client: step.client,
+        get: key_of(Function::READ),
+        set: key_of(Function::WRITE),
+        delete: key_of(Function::DELETE),
+        level: step.level.map(|level| level_name(level).to_owned()),
+    })
 }
 
 fn fault(text: &mut String, fault: &ScheduledFault) -> fmt::Result {

@@ -132,8 +132,8 @@ impl Fault {
     }
 }
 
-/// Formats `network` by hand. The serializer spells very small probabilities differently, and a
-/// replay compares the text of its scenario with the saved one.
+/// Formats `network` by hand. The serializer spells very small probabilities differently, and the
+/// text must not change (`write.rs`).
 fn network_to_toml(conditions: LinkConditions, from: Option<Names>, to: Option<Names>) -> String {
     let LinkConditions {
         loss,

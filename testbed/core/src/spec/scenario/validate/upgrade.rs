@@ -5,7 +5,6 @@ use std::time::Duration;
 use toml::{Spanned, Value};
 
 use super::trust;
-use super::workload::HOUR;
 use crate::problem::{Located, Problem};
 use crate::spec::scenario::{
     Change, End, Fault, Parameters, Scenario, ScheduledFault, Start, Target, Upgrade, file,
@@ -46,7 +45,7 @@ pub(super) fn rolling(
         });
         end += interval;
     }
-    if end > HOUR {
+    if end > Duration::from_hours(1) {
         let why = "would take more than an hour; give a shorter interval";
         return Err((span, Problem::contradiction("rolling", why)));
     }
