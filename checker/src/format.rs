@@ -16,7 +16,6 @@ use std::{
     path::Path,
 };
 
-use clap::ValueEnum;
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use self::record::{Interpreter, Record};

@@ -207,7 +207,7 @@ fn replay(host: Host, flags: &ReplayFlags, out: PathBuf) -> Result<Report, Error
         runs: 1,
         title: headline.clone(),
         details: causes.iter().filter_map(|cause| cause.why(&report)).collect(),
-        finding: None,
+        ..Case::default()
     };
     Ok(Report { cases: vec![case], ..Report::new(judgement, headline) })
 }

@@ -76,6 +76,7 @@ fn case(dir: &Path, judgement: Judgement, texts: &[String]) -> Case {
         runs: 0,
         details: lines.map(|line| printable(line).into_owned()).collect(),
         finding: Some(dir.to_owned()),
+        batch: None,
     }
 }
 
