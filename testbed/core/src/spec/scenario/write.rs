@@ -209,3 +209,64 @@ fn expectations(text: &mut String, scenario: &Scenario) -> fmt::Result {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::spec::scenario::SystemUnderTest;
+    use crate::spec::system::System;
+
+    const RANDOM: &str = r#"name = "x"
+random = { faults = 3, quiet_period = "5s", vary = ["rate","values"], kinds = ["kill","pause"] }
+old_disks = true
+
+[cluster]
+variant = "linearizable"
+nodes = 3
+
+[workload]
+kind = "register"
+clients = 8
+keys = 16
+mix = { get = 50, set = 40, delete = 0, cas = 20 }
+ops_per_second = 2.0
+duration = "30s"
+deadline = "2s"
+load = [{ at = "2s", factor = 0.5 }]
+value_bytes = "1KiB"
+availability_timeout = "8s"
+
+[limits]
+availability = 0.5
+max_latency = "1500ms"
+"#;
+
+    const SCRIPT: &str = r#"name = "x"
+seed = 4
+date = "2027-03-14T09:30:00Z"
+
+[cluster]
+variant = "linearizable"
+nodes = 3
+
+[workload]
+kind = "register"
+clients = 2
+keys = 1
+script = [
+    { at = "1s", client = 0, set = "k0" },
+    { at = "1200ms", client = 1, get = "k0" },
+]
+duration = "30s"
+deadline = "2s"
+min_ok = 0
+availability_timeout = "8s"
+"#;
+
+    #[test]
+    fn text_of_a_saved_scenario_stays_the_same() {
+        let etcd = SystemUnderTest::new(System::find("etcd").unwrap());
+        for text in [RANDOM, SCRIPT] {
+            assert_eq!(etcd.parse("x", "x.toml", text).unwrap().to_toml(), text);
+        }
+    }
+}
