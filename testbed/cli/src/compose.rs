@@ -10,28 +10,31 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `files.rs` | which files are read |
 //! | `tool.rs` | the program Compose |
 //! | `project.rs` | what it prints, in the spellings of its versions |
 //! | `variables.rs` | which values come from outside the file |
-//! | `fields.rs` | which fields are obeyed, which do not matter, and which are refused |
+//! | `fields.rs` | which fields are obeyed, which are left out, and which are refused |
 //! | `convert.rs` | the system file |
 
 mod convert;
 mod fields;
+mod files;
 mod project;
 mod tool;
 mod variables;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::PathBuf;
 
 use parking_lot::Mutex;
 use testbed::error::Error;
-use testbed::paths::real_path;
+use testbed::notice;
 use testbed::run::variables::{DOT_ENV, Variables, of_file};
 use testbed::secrets;
 use testbed::spec::system::{System, SystemError};
 
+pub(crate) use self::files::is_file;
 use self::project::Project;
 use self::tool::Compose;
 use self::variables::Written;
@@ -42,12 +45,21 @@ const EXTENSION: &str = "x-splitbrain";
 /// Why a Compose file cannot be tested. The text follows its name.
 #[derive(Debug, thiserror::Error)]
 enum ComposeError {
-    #[error("cannot read it: {0}; correct the path")]
-    Unreadable(std::io::Error),
+    #[error("cannot read {}: {}; correct the path", .0.display(), .1)]
+    Unreadable(PathBuf, std::io::Error),
     #[error("cannot write a temporary file for Compose: {0}; set TMPDIR")]
     NoProbe(std::io::Error),
     #[error("nothing can read it; install Docker Compose")]
     NoTool,
+    #[error(
+        "podman-compose does not resolve all fields, such as `env_file`; install Docker Compose, \
+         which also works with Podman"
+    )]
+    PodmanCompose,
+    #[error("version 1 of Compose drops {EXTENSION} when it merges files; install a newer one")]
+    DropsExtensions,
+    #[error("it has `{0}`, which a run cannot obey; test a file without that")]
+    RefusedInFile(String),
     #[error("`{command}` fails; correct that first:{output}")]
     Tool { command: String, output: String },
     #[error("{0}; correct that field")]
@@ -61,21 +73,13 @@ enum ComposeError {
     Refused { service: String, what: String, ignored: String },
 }
 
-/// Whether the value of `--system` names a Compose file.
-pub(crate) fn is_file(name: &str) -> bool {
-    Path::new(name).extension().is_some_and(|end| end == "yaml" || end == "yml")
-}
-
 /// Reads a Compose file, and builds its images, unless this process has done so.
 pub(crate) fn system(file: &str) -> Result<System, Error> {
     static TEXTS: Mutex<BTreeMap<String, (String, Variables)>> = Mutex::new(BTreeMap::new());
 
     let in_file = |why: &dyn std::fmt::Display| Error::Usage(format!("{file}: {why}"));
-    let path = std::path::absolute(file).map_err(|error| in_file(&error))?;
-
-    // Mounts are named relative to the directory, so its path must have no `..` and no links.
-    let dir = real_path(path.parent().unwrap_or(&path));
-    let path = dir.join(path.file_name().unwrap_or_default());
+    let paths = files::paths(file).map_err(|error| in_file(&error))?;
+    let path = &paths[0];
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
 
     // The lines of the generated text would mean nothing to the user.
@@ -94,23 +98,35 @@ pub(crate) fn system(file: &str) -> Result<System, Error> {
         return parse(text, variables);
     }
 
-    let compose = Compose::find(&path).map_err(|error| in_file(&error))?;
-    let written = Written::in_file(&path);
+    let compose = Compose::find(&paths).map_err(|error| in_file(&error))?;
+    let written = Written::in_files(&paths);
 
     // An error of Compose may quote a value.
     let used = secrets::environment().filter(|(name, _)| written.names.contains(name));
-    secrets::note_variables(used.chain(of_file(&dir.join(DOT_ENV))));
+    secrets::note_variables(used.chain(of_file(&path.with_file_name(DOT_ENV))));
 
     let (project, resolved) = compose.config(&written.names).map_err(|error| in_file(&error))?;
     let variables = written.variables(&project, resolved);
     note_secrets(&project, &written, &variables);
 
-    let text = convert::system_file(&project).map_err(|error| in_file(&error))?;
+    let text = convert::system_file(&project, &variables).map_err(|error| in_file(&error))?;
     let system = parse(&text, &variables)?;
+    note_left_out(&project);
     compose.build(&project).map_err(|error| in_file(&error))?;
 
     texts.insert(file.to_owned(), (text, variables));
     Ok(system)
+}
+
+/// Names the fields that could change what a service does under Docker, but not in a run.
+fn note_left_out(project: &Project) {
+    let services = project.services.iter().filter(|(_, service)| !service.left_out.is_empty());
+    let named =
+        services.map(|(name, service)| format!("{} of {name}", service.left_out.join(", ")));
+    let named = Vec::from_iter(named);
+    if !named.is_empty() {
+        notice!("note: a run leaves out {}", named.join("; "));
+    }
 }
 
 /// Keeps the values from outside, and the files of all `secrets`, out of all output.

@@ -124,6 +124,11 @@ pub trait Cluster: Send + Sync {
         None
     }
 
+    /// Runs the command of an invariant on a host, once.
+    async fn check_invariant(&self, _host: Endpoint, _script: &str) -> Result<(), Breach> {
+        Err(Breach::CannotRun("this backend runs no commands".to_owned()))
+    }
+
     /// Breaks a host's disk, waits until that has taken effect, and describes it in a sentence.
     /// `rng` decides all that the fault leaves open.
     async fn break_disk(
@@ -160,6 +165,15 @@ pub trait Cluster: Send + Sync {
 
     /// Hosts that stopped by themselves, with the reasons.
     async fn exited(&self) -> BTreeMap<Endpoint, String>;
+}
+
+/// Why the command of an invariant has not shown that it holds.
+#[derive(Clone, Debug)]
+pub enum Breach {
+    /// It has failed, or has printed something. The text continues a sentence about it.
+    Found(String),
+    /// It lacks a program, so it says nothing about the system.
+    CannotRun(String),
 }
 
 /// A point, with the hosts that its targets stand for.

@@ -24,6 +24,7 @@ pub mod effect;
 mod elections;
 mod ending;
 pub mod facts;
+mod invariants;
 mod majority;
 pub mod observer;
 mod progress;
@@ -52,6 +53,7 @@ use self::backend::Backend;
 use self::commands::Commands;
 pub use self::ending::Ending;
 use self::ending::FinalPhase;
+use self::invariants::Invariant;
 use crate::cluster::messages::Message;
 use crate::cluster::record::{Counts, RunRecorder};
 use crate::cluster::session::Session;
@@ -283,7 +285,35 @@ impl Run {
                 self.excuse(Failure { time: Some(now), ..failure }, span, reason);
             }
         }
+        let has_recovered = failures.is_empty() && self.failures.iter().all(Failure::is_vacuous);
         self.failures.extend(failures);
+
+        let is_control =
+            matches!(self.plan.goal, Goal::NextWrite | Goal::Leftovers | Goal::LeftoversOnDisk);
+        if has_recovered && !is_control {
+            self.check_invariants().await;
+        }
+    }
+
+    /// Checks the invariants of all hosts that should run.
+    async fn check_invariants(&mut self) {
+        let scenario = self.plan.scenario.clone();
+        let lost = self.record.lost();
+
+        for invariant in invariants::of(&scenario) {
+            let Invariant { name, host, .. } = invariant;
+            if host.node().is_some_and(|id| lost.contains(&id)) {
+                self.notes.push(format!("the invariant {name} is not checked on the lost {host}"));
+                continue;
+            }
+            match invariant.check(&*self.cluster, &self.record).await {
+                Ok(()) => self.notes.push(format!("the invariant {name} holds on {host}")),
+                Err(failure) if self.damaged.contains(&host) => {
+                    self.excuse(failure, Span::ALL, "a fault has damaged the data of its host");
+                }
+                Err(failure) => self.failures.push(failure),
+            }
+        }
     }
 
     /// Records a failure together with its excuse.

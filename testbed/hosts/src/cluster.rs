@@ -41,8 +41,8 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use testbed::cluster::patience::backoff;
 use testbed::cluster::{
-    Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint, Roles,
-    RunningCommand, Traffic, Unsupported, Writes,
+    Breach, Cluster, Connection, Endpoint, QuietRequest, Reached, ResolvedFault, ResolvedPoint,
+    Roles, RunningCommand, Traffic, Unsupported, Writes,
 };
 use testbed::problem::listed;
 use testbed::run::result::{Failure, Kind, Symptom};
@@ -414,6 +414,10 @@ impl Cluster for ServerCluster {
 
     async fn why_not_ready(&self, service: Endpoint) -> Option<String> {
         self.prober().is_service_ready(service).await.err().map(|why| why.to_string())
+    }
+
+    async fn check_invariant(&self, host: Endpoint, script: &str) -> Result<(), Breach> {
+        self.prober().check_invariant(host, script).await
     }
 
     async fn break_disk(

@@ -74,10 +74,12 @@ pub enum Error {
     #[error("cannot use the image {name}: {error}")]
     Image { name: String, error: Arc<ImageError> },
     #[error(
-        "cannot mount {path} on {host}: {why}; remove that mount, or in a Compose file list its \
-         target under `ignore` in the service's x-splitbrain"
+        "cannot mount {path} on {host}: {why}; remove that mount, or in a Compose file add \
+         `x-splitbrain: {{ ignore: [{target}] }}` to the service"
     )]
-    Mount { host: Endpoint, path: PathBuf, why: String },
+    Mount { host: Endpoint, path: PathBuf, target: Box<Path>, why: String },
+    #[error("{host} cannot have the address {address} to itself; correct its `ipv4_address`")]
+    Address { host: Endpoint, address: std::net::Ipv4Addr },
 
     // The start of a cluster. `how` is the exit status of a program, with the end of its log.
     #[error(transparent)]

@@ -16,14 +16,18 @@
 //! | `cache.rs` | the directories of the cache, which processes share |
 //! | `source.rs` | archives, and the programs that fetch an image |
 //! | `archive.rs` | the formats of `docker save` and of OCI |
+//! | `zstd.rs` | one of their compressions |
 //! | `layer.rs` | the files of a layer |
+//! | `health.rs` | the health check of an image |
 //! | `user.rs` | the accounts in an image |
 
 mod archive;
 mod cache;
+mod health;
 mod layer;
 mod source;
 mod user;
+mod zstd;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -39,6 +43,8 @@ use testbed::notice;
 
 use self::archive::Archive;
 use self::cache::ImageCache;
+pub(crate) use self::health::HealthCheck;
+use self::health::HealthConfig;
 use self::layer::Tree;
 use self::source::Source;
 pub(crate) use self::user::Account;
@@ -54,8 +60,7 @@ pub(crate) struct Image {
     /// The hash of its config, which `docker images` shows as its id.
     pub(crate) digest: String,
     pub(crate) config: Config,
-    /// The `test` of its `HEALTHCHECK`, which only Docker's format has.
-    pub(crate) health_test: Vec<String>,
+    pub(crate) health: HealthConfig,
     pub(crate) owners: Arc<Owners>,
     /// The fingerprint of its files, as they were unpacked.
     fingerprint: String,
@@ -157,7 +162,7 @@ impl Image {
         let image = Self {
             digest: format!("sha256:{}", content.hash),
             config: content.config.config().clone().unwrap_or_default(),
-            health_test: content.health_test,
+            health: content.health,
             owners: Arc::new(tree.into_owners()),
             fingerprint: fingerprint(&draft.join(FILES))?,
             dir,
@@ -178,17 +183,5 @@ impl Image {
         }
         fs::rename(&draft, &image.dir)?;
         Ok(image)
-    }
-}
-
-/// The program and the arguments of a health check, from the `test` of an image or of Compose.
-#[must_use]
-pub fn health_check(test: &[String]) -> Vec<String> {
-    match test {
-        [form, words @ ..] if form == "CMD" => words.to_vec(),
-        [form, words @ ..] if form == "CMD-SHELL" => {
-            vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
-        }
-        _ => Vec::new(),
     }
 }

@@ -10,7 +10,7 @@ mod cluster;
 pub mod error;
 mod fingerprint;
 mod host;
-pub mod image;
+mod image;
 pub mod real;
 pub mod servers;
 pub mod stdio;

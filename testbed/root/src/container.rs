@@ -31,6 +31,8 @@ pub struct Container {
     pub volumes: Vec<Volume>,
     /// The working directory, which is created if it is missing.
     pub working_dir: PathBuf,
+    /// Whether programs can write only to its mounts.
+    pub is_read_only: bool,
 }
 
 /// A mount of a container. Each boot renews it, since a fault may have replaced its source.

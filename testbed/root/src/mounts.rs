@@ -296,6 +296,9 @@ impl Mounts {
         for volume in container.volumes.iter().filter(|volume| volume.is_read_only) {
             self.push(&volume.target, Action::ReadOnly { is_recursive: false });
         }
+        if container.is_read_only {
+            self.push("/", Action::ReadOnly { is_recursive: false });
+        }
     }
 
     /// Mounts a new directory of the file system at [`SHARED_MEMORY`].

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -58,8 +58,8 @@ pub struct Machine {
     pub address: Ipv4Addr,
     /// The names in its `/etc/hosts`. By default they are those of all machines.
     pub known_hosts: Option<Vec<(String, Ipv4Addr)>>,
-    /// The ports of `localhost` that lead to other machines, as Docker's published ones do.
-    pub forwarded_ports: BTreeMap<u16, SocketAddrV4>,
+    /// The ports that lead elsewhere for its programs, as Docker's published ones do.
+    pub forwarded_ports: Vec<ForwardedPort>,
     /// Its time, as a function of the time of the run.
     pub clock: world::Clock,
     /// Number of processors that its programs see, 1 to 32. They still run one thread at a time.
@@ -86,6 +86,17 @@ pub struct Machine {
     pub(crate) credentials: BTreeMap<i32, Credentials>,
 }
 
+/// A port that leads to another one.
+#[derive(Clone, Copy, Debug)]
+pub struct ForwardedPort {
+    /// Whether it takes datagrams, and not connections.
+    pub is_udp: bool,
+    /// What programs name. `127.0.0.1` stands for all addresses of the loopback.
+    pub from: SocketAddrV4,
+    /// What they reach.
+    pub to: SocketAddrV4,
+}
+
 impl Machine {
     /// A machine with an exact clock and two processors, and without a disk.
     pub fn new(name: impl Into<String>, address: Ipv4Addr, root: Root) -> Self {
@@ -95,7 +106,7 @@ impl Machine {
             name,
             address,
             known_hosts: None,
-            forwarded_ports: BTreeMap::new(),
+            forwarded_ports: Vec::new(),
             clock: world::Clock::default(),
             cpus: 2,
             disk: None,
@@ -119,6 +130,22 @@ impl Machine {
     /// nginx name. Nothing listens at the other, so a name that `/etc/hosts` lacks fails at once.
     pub(crate) fn dns(&self) -> SocketAddrV4 {
         SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, if self.has_image() { 11 } else { 1 }), 53)
+    }
+
+    /// Where a connection or a datagram to an address arrives.
+    pub(crate) fn forwarded(&self, peer: SocketAddr, is_udp: bool) -> SocketAddr {
+        let ip = peer.ip().to_canonical();
+        let ip =
+            if ip.is_loopback() || ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip };
+        let is_it = |port: &&ForwardedPort| {
+            port.is_udp == is_udp && SocketAddr::from(port.from) == SocketAddr::new(ip, peer.port())
+        };
+
+        match self.forwarded_ports.iter().find(is_it) {
+            Some(port) if peer.is_ipv6() => (port.to.ip().to_ipv6_mapped(), port.to.port()).into(),
+            Some(port) => port.to.into(),
+            None => peer,
+        }
     }
 
     /// Notes a new process. Its user matters only in an image.

@@ -96,7 +96,7 @@ pub use self::budget::{Budget, Exhausted};
 pub use self::clock::UPTIME;
 pub use self::cluster::Crashes;
 pub use self::command::Command;
-pub use self::config::{Config, Machine};
+pub use self::config::{Config, ForwardedPort, Machine};
 pub use self::disk::{
     BitFlip, Disk, DiskConfig, DiskFailure, Loss, LossKind, Outside, Spared, Survival,
 };

@@ -170,6 +170,11 @@ struct SystemArgument<'a> {
 impl<'a> SystemArgument<'a> {
     /// Reads the system of one value of `--system`.
     fn read(host: Host, argument: &'a str) -> Result<Self, Error> {
+        #[cfg(not(madsim))]
+        if host.is_none() && crate::compose::is_file(argument) {
+            return Ok(Self { system: crate::compose::system(argument)?, variant: None });
+        }
+
         // The name of a file may contain a colon, too.
         let (name, variant) = match argument.rsplit_once(':') {
             Some((name, variant)) if !Path::new(argument).exists() => (name, Some(variant)),

@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use checker::text::printable;
-use hosts::image::health_check;
 use serde_json::{Map, Value, json};
 use testbed::notice;
 use testbed::paths::relative;
+use testbed::run::variables::Variables;
 use testbed::spec::system::{System, Template};
 
 use super::project::{
@@ -25,6 +25,8 @@ const CONFIGS: &str = "/";
 
 struct Converter<'a> {
     project: &'a Project,
+    /// The values from outside the file.
+    variables: &'a Variables,
     /// The name of each service in the system file.
     names: BTreeMap<&'a str, String>,
 }
@@ -38,9 +40,12 @@ struct Mounts {
 }
 
 /// The text of the system file.
-pub(super) fn system_file(project: &Project) -> Result<String, ComposeError> {
+pub(super) fn system_file(
+    project: &Project,
+    variables: &Variables,
+) -> Result<String, ComposeError> {
     let kinds = kinds(project);
-    let converter = Converter { project, names: names(project, &kinds) };
+    let converter = Converter { project, variables, names: names(project, &kinds) };
 
     let mut file = json!({ "kinds": {}, "services": {} });
     let others = project.services.keys().map(String::as_str).filter(|name| !kinds.contains(name));
@@ -135,29 +140,7 @@ impl Converter<'_> {
     fn section(&self, name: &str, is_kind: bool) -> Result<Value, ComposeError> {
         let service = &self.project.services[name];
         let mounts = self.mounts(name, service)?;
-        let ports = service.ports.iter().flat_map(Port::pairs);
-        let ports =
-            BTreeSet::from_iter(ports.map(|[published, target]| format!("{published}:{target}")));
-
-        let variables = service.environment.iter();
-        let environment =
-            variables.filter_map(|(name, value)| Some((name, Template::escape(value.as_ref()?))));
-        let container = json!({
-            "entrypoint": words(name, service.entrypoint.as_ref())?,
-            "command": words(name, service.command.as_ref())?,
-            "user": service.user.as_ref().map(|user| &user.0),
-            "group_add": unless_empty(service.group_add.iter().map(|group| &group.0)),
-            "working_dir": service.working_dir,
-            "hostname": service.hostname,
-            "stop_signal": service.stop_signal.as_ref().map(|signal| &signal.0),
-            "stop_grace_period": service.stop_grace_period,
-            "healthcheck": health_words(service),
-            "healthcheck_timeout": service.healthcheck.timeout,
-            "volumes": unless_empty(mounts.volumes),
-            "tmpfs": unless_empty(mounts.tmpfs),
-            "ports": unless_empty(ports),
-            "environment": Some(BTreeMap::from_iter(environment)).filter(|all| !all.is_empty()),
-        });
+        let container = self.container(name, service, &mounts)?;
 
         let needed = |is_awaited: bool| {
             let all = service.depends_on.iter();
@@ -187,16 +170,73 @@ impl Converter<'_> {
         Ok(section)
     }
 
+    /// The field `container` of that entry.
+    fn container(
+        &self,
+        name: &str,
+        service: &Service,
+        mounts: &Mounts,
+    ) -> Result<Value, ComposeError> {
+        let variables = service.environment.iter();
+        let environment =
+            variables.filter_map(|(name, value)| Some((name, Template::escape(value.as_ref()?))));
+        let health = &service.healthcheck;
+        let mut networks = service.networks.values().flatten();
+
+        Ok(json!({
+            "entrypoint": words(name, service.entrypoint.as_ref())?,
+            "command": words(name, service.command.as_ref())?,
+            "user": service.user.as_ref().map(|user| &user.0),
+            "group_add": unless_empty(service.group_add.iter().map(|group| &group.0)),
+            "working_dir": service.working_dir,
+            "hostname": service.hostname,
+            "stop_signal": service.stop_signal.as_ref().map(|signal| &signal.0),
+            "stop_grace_period": service.stop_grace_period,
+            // Nobody closes a terminal.
+            "stdin_open": (service.stdin_open || service.tty).then_some(true),
+            "healthcheck": health_words(service),
+            "healthcheck_timeout": health.timeout,
+            "healthcheck_interval": health.interval,
+            "healthcheck_retries": health.retries.filter(|count| *count > 0),
+            "healthcheck_start_period": health.start_period,
+            "read_only": service.read_only.then_some(true),
+            "volumes": unless_empty(&mounts.volumes),
+            "tmpfs": unless_empty(&mounts.tmpfs),
+            "ports": unless_empty(self.ports(service)),
+            "expose": (!service.expose.is_empty()).then_some(true),
+            "networks": unless_empty(service.networks.keys()).filter(|all| *all != ["default"]),
+            "ipv4_address": networks.find_map(|network| network.ipv4_address.as_ref()),
+            "extra_hosts": Some(service.extra_hosts()).filter(|all| !all.is_empty()),
+            "environment": Some(BTreeMap::from_iter(environment)).filter(|all| !all.is_empty()),
+        }))
+    }
+
+    fn ports(&self, service: &Service) -> BTreeSet<String> {
+        let mut ports = BTreeSet::new();
+        for port in service.ports.iter().filter(|_| self.project.publishes(service)) {
+            let protocol = if port.is_udp() { "/udp" } else { "" };
+            let entry = |[published, target]: [u16; 2]| format!("{published}:{target}{protocol}");
+            ports.extend(port.pairs().into_iter().map(entry));
+        }
+        ports
+    }
+
     /// The further host names of a service.
-    fn aliases<'s>(&'s self, name: &'s str, service: &'s Service) -> BTreeSet<&'s str> {
+    fn aliases(&self, name: &str, service: &Service) -> BTreeSet<String> {
         let in_networks = service.networks.values().flatten().flat_map(|network| &network.aliases);
-        let mut aliases =
-            BTreeSet::from_iter(in_networks.chain(&service.container_name).map(String::as_str));
+        let mut aliases = BTreeSet::from_iter(in_networks.cloned());
+
+        // Each replica adds its own number to an alias.
+        let words: &[&str] = if service.replicas() > 1 { &[name] } else { &[name, "1"] };
+        aliases.insert(service.container_name.clone().unwrap_or(self.project.made_up(words)));
+        for network in service.networks.keys() {
+            aliases.insert(format!("{name}.{}", self.project.network_name(network)));
+        }
 
         let links = self.project.services.values().flat_map(|other| &other.links);
-        aliases.extend(links.filter_map(|link| link.strip_prefix(name)?.strip_prefix(':')));
-        aliases.insert(name);
-        aliases.remove(self.names[name].as_str());
+        let linked = links.filter_map(|link| link.strip_prefix(name)?.strip_prefix(':'));
+        aliases.extend(linked.chain([name]).map(str::to_owned));
+        aliases.remove(&self.names[name]);
         aliases
     }
 
@@ -292,7 +332,7 @@ impl Converter<'_> {
                 let text = content
                     .content
                     .clone()
-                    .or_else(|| std::env::var(content.environment.as_ref()?).ok())?;
+                    .or_else(|| self.variables.get(content.environment.as_ref()?).cloned())?;
                 let name = format!("files{target}");
                 mounts.files.insert(name.clone(), Template::escape(&text));
                 format!("{{dir}}/{name}")
@@ -352,8 +392,8 @@ fn words(service: &str, written: Option<&OneOrMany>) -> Result<Option<Vec<String
 fn health_words(service: &Service) -> Option<Vec<String>> {
     let words = match &service.healthcheck.test {
         _ if service.healthcheck.disable => Vec::new(),
-        Some(OneOrMany::One(script)) => health_check(&["CMD-SHELL".to_owned(), script.clone()]),
-        Some(OneOrMany::Many(test)) => health_check(test),
+        Some(OneOrMany::One(script)) => vec!["CMD-SHELL".to_owned(), script.clone()],
+        Some(OneOrMany::Many(test)) => test.clone(),
         None => return None,
     };
     Some(words.iter().map(|word| Template::escape(word)).collect())

@@ -20,6 +20,8 @@ pub(super) struct Project {
     #[serde(skip)]
     pub(super) services: BTreeMap<String, Service>,
     #[serde(default)]
+    networks: BTreeMap<String, Value>,
+    #[serde(default)]
     pub(super) volumes: BTreeMap<String, Value>,
     #[serde(default)]
     pub(super) secrets: BTreeMap<String, Content>,
@@ -45,13 +47,18 @@ pub(super) struct Service {
     pub(super) stop_signal: Option<Scalar>,
     pub(super) stop_grace_period: Option<String>,
     pub(super) healthcheck: HealthCheck,
+    pub(super) stdin_open: bool,
+    pub(super) tty: bool,
 
     pub(super) hostname: Option<String>,
     pub(super) container_name: Option<String>,
     pub(super) networks: BTreeMap<String, Option<Network>>,
     pub(super) links: Vec<String>,
     pub(super) ports: Vec<Port>,
+    pub(super) expose: Vec<Scalar>,
+    extra_hosts: Value,
 
+    pub(super) read_only: bool,
     pub(super) volumes: Vec<ShortOr<Volume>>,
     pub(super) tmpfs: Option<OneOrMany>,
     pub(super) secrets: Vec<ShortOr<Grant>>,
@@ -65,6 +72,9 @@ pub(super) struct Service {
 
     #[serde(rename = "x-splitbrain")]
     pub(super) extension: Extension,
+    /// Its other fields that could change what it does.
+    #[serde(skip)]
+    pub(super) left_out: Vec<String>,
 }
 
 /// Our settings of a service.
@@ -108,6 +118,9 @@ impl From<Value> for Scalar {
 pub(super) struct HealthCheck {
     pub(super) test: Option<OneOrMany>,
     pub(super) timeout: Option<String>,
+    pub(super) interval: Option<String>,
+    pub(super) retries: Option<u16>,
+    pub(super) start_period: Option<String>,
     pub(super) disable: bool,
 }
 
@@ -115,12 +128,13 @@ pub(super) struct HealthCheck {
 pub(super) struct Network {
     #[serde(default)]
     pub(super) aliases: Vec<String>,
+    pub(super) ipv4_address: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub(super) enum Port {
-    Long { published: Option<Scalar>, target: u16 },
+    Long { published: Option<Scalar>, target: u16, protocol: Option<String> },
     Short(Scalar),
 }
 
@@ -183,6 +197,7 @@ impl Project {
     /// Reads the output for a file in `dir`, and refuses what a run cannot obey.
     pub(super) fn new(config: Value, dir: &Path) -> Result<Self, ComposeError> {
         let invalid = |place: &str, error| ComposeError::Invalid(format!("in {place}: {error}"));
+        fields::check_file(&config)?;
         let mut project = Self::deserialize(&config).map_err(|error| invalid("the file", error))?;
         project.dir = dir.to_owned();
 
@@ -194,9 +209,15 @@ impl Project {
                 !value.is_null() && !ignored.contains(&field.as_str().into())
             });
 
-            let service = Service::deserialize(&written).map_err(|error| invalid(name, error))?;
+            let mut service =
+                Service::deserialize(&written).map_err(|error| invalid(name, error))?;
+            service.left_out = fields::left_out(&written);
+            if service.networks.is_empty() {
+                service.networks.insert("default".to_owned(), None);
+            }
+
             // Version 1 also prints the services of other profiles.
-            if service.replicas() > 0 && (project.name.is_some() || service.is_in_profile()) {
+            if service.replicas() > 0 && (!project.is_of_version_1() || service.is_in_profile()) {
                 fields::check(name, &written)?;
                 project.services.insert(name.clone(), service);
             }
@@ -210,20 +231,43 @@ impl Project {
         if names.is_empty() { Err(ComposeError::NoService) } else { Ok(project) }
     }
 
-    /// The name of a service's image. For one that has only `build`, Compose makes it up.
-    pub(super) fn image_of(&self, service: &str) -> String {
-        match (&self.services[service].image, &self.name) {
-            (Some(image), _) => image.clone(),
-            (None, Some(project)) => format!("{project}-{service}"),
-            (None, None) => {
-                let dir = self.dir.file_name().unwrap_or_default().to_string_lossy();
-                let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or(dir.into_owned());
+    /// Whether version 1 of Compose has printed it.
+    pub(super) fn is_of_version_1(&self) -> bool {
+        self.name.is_none()
+    }
 
-                let is_kept = |sign: &char| sign.is_ascii_alphanumeric() || "-_".contains(*sign);
-                let project = String::from_iter(project.to_lowercase().chars().filter(is_kept));
-                format!("{}_{service}", project.trim_start_matches(['-', '_']))
-            }
-        }
+    fn name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| {
+            let dir = self.dir.file_name().unwrap_or_default().to_string_lossy();
+            let project = std::env::var("COMPOSE_PROJECT_NAME").unwrap_or(dir.into_owned());
+
+            let is_kept = |sign: &char| sign.is_ascii_alphanumeric() || "-_".contains(*sign);
+            let project = String::from_iter(project.to_lowercase().chars().filter(is_kept));
+            project.trim_start_matches(['-', '_']).to_owned()
+        })
+    }
+
+    /// The name that Compose makes up for an image or a container.
+    pub(super) fn made_up(&self, words: &[&str]) -> String {
+        let name = self.name();
+        [&[&*name], words].concat().join(if self.is_of_version_1() { "_" } else { "-" })
+    }
+
+    /// The name of a service's image.
+    pub(super) fn image_of(&self, service: &str) -> String {
+        self.services[service].image.clone().unwrap_or_else(|| self.made_up(&[service]))
+    }
+
+    /// The name that Docker has for a network of the file.
+    pub(super) fn network_name(&self, network: &str) -> String {
+        let stated = self.networks.get(network).and_then(|own| own["name"].as_str());
+        stated.map_or_else(|| format!("{}_{network}", self.name()), str::to_owned)
+    }
+
+    /// Whether Docker publishes the ports of a service: one of its networks must lead outside.
+    pub(super) fn publishes(&self, service: &Service) -> bool {
+        let is_internal = |name| self.networks.get(name).is_some_and(|own| own["internal"] == true);
+        !service.networks.keys().all(is_internal)
     }
 
     /// A service, and all that depend on it, directly or not.
@@ -246,6 +290,15 @@ impl Service {
         self.scale.or(self.deploy.replicas).unwrap_or(1)
     }
 
+    /// Its `extra_hosts` by their names.
+    pub(super) fn extra_hosts(&self) -> BTreeMap<String, String> {
+        let pair = |line: String| {
+            let (name, address) = line.split_once(['=', ':']).unwrap_or((&line, ""));
+            (name.to_owned(), address.to_owned())
+        };
+        fields::entries(&self.extra_hosts).into_iter().map(pair).collect()
+    }
+
     fn is_in_profile(&self) -> bool {
         let active = std::env::var("COMPOSE_PROFILES").unwrap_or_default();
         let is_active = |profile: &String| active.split(',').any(|name| name == profile);
@@ -254,11 +307,18 @@ impl Service {
 }
 
 impl Port {
+    pub(super) fn is_udp(&self) -> bool {
+        match self {
+            Self::Long { protocol, .. } => protocol.as_deref() == Some("udp"),
+            Self::Short(Scalar(text)) => text.ends_with("/udp"),
+        }
+    }
+
     /// The pairs of a published port and its target. Docker chooses any port for an entry that
     /// names none, so no test can rely on that.
     pub(super) fn pairs(&self) -> Vec<[u16; 2]> {
         let (published, targets) = match self {
-            Self::Long { published, target } => {
+            Self::Long { published, target, .. } => {
                 (published.as_ref().map_or("", |ports| &ports.0), vec![*target])
             }
             Self::Short(Scalar(text)) => {

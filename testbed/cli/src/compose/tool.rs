@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use checker::text::{printable, quoted};
@@ -38,31 +38,34 @@ struct Environment {
     environment: Option<BTreeMap<String, Option<String>>>,
 }
 
-/// Compose with one file.
+/// Compose with some files. Each changes those before it.
 pub(super) struct Compose<'a> {
     program: &'static [&'static str],
-    file: &'a Path,
-    /// The text of that file.
-    text: String,
+    files: &'a [PathBuf],
+    /// Their texts.
+    texts: Vec<String>,
 }
 
 impl<'a> Compose<'a> {
-    pub(super) fn find(file: &'a Path) -> Result<Self, ComposeError> {
-        let text = user_files::read_text(file).map_err(ComposeError::Unreadable)?;
-
-        // A plain `docker compose up` would read it.
-        let overrides = ["override.yaml", "override.yml"].map(|end| file.with_extension(end));
-        for skipped in overrides.iter().filter(|path| path.exists()) {
-            let name = skipped.file_name().unwrap_or_default().display();
-            notice!("warning: {name} is not read; to test both, name them in `include` of a file");
-        }
-
-        let works = |program: &&[&str]| {
-            let version = Command::new(program[0]).args(&program[1..]).arg("version").output();
-            version.is_ok_and(|output| output.status.success())
+    pub(super) fn find(files: &'a [PathBuf]) -> Result<Self, ComposeError> {
+        let read = |file: &PathBuf| {
+            user_files::read_text(file)
+                .map_err(|error| ComposeError::Unreadable(file.clone(), error))
         };
-        let program = PROGRAMS.into_iter().find(works).ok_or(ComposeError::NoTool)?;
-        Ok(Self { program, file, text })
+        let texts = files.iter().map(read).collect::<Result<_, _>>()?;
+
+        let mut error = ComposeError::NoTool;
+        for program in PROGRAMS {
+            let version = Command::new(program[0]).args(&program[1..]).arg("version").output();
+            let Some(version) = version.ok().filter(|output| output.status.success()) else {
+                continue;
+            };
+            if !String::from_utf8_lossy(&version.stdout).contains("podman-compose version") {
+                return Ok(Self { program, files, texts });
+            }
+            error = ComposeError::PodmanCompose;
+        }
+        Err(error)
     }
 
     /// The file as Compose understands it, and the values that Compose has for some variables.
@@ -82,10 +85,16 @@ impl<'a> Compose<'a> {
         if let Some(fields) =
             config.as_object_mut().filter(|fields| !fields.contains_key(EXTENSION))
         {
-            let written: Value = serde_norway::from_str(&self.text).unwrap_or_default();
+            let written: Value = serde_norway::from_str(&self.texts[0]).unwrap_or_default();
             fields.extend(written.get(EXTENSION).map(|own| (EXTENSION.to_owned(), own.clone())));
         }
-        Ok((Project::new(config, self.file.parent().unwrap_or(self.file))?, self.values(names)?))
+
+        let project = Project::new(config, self.files[0].parent().unwrap_or(&self.files[0]))?;
+        let has_extension = self.texts.iter().any(|text| text.contains(EXTENSION));
+        if project.is_of_version_1() && self.files.len() > 1 && has_extension {
+            return Err(ComposeError::DropsExtensions);
+        }
+        Ok((project, self.values(names)?))
     }
 
     /// Asks Compose for the values of some variables. That is a call of its own, since version 1
@@ -93,7 +102,7 @@ impl<'a> Compose<'a> {
     fn values(&self, names: &BTreeSet<String>) -> Result<Variables, ComposeError> {
         // Without a `.env`, Compose has only our environment.
         let is_set = |name: &String| Some((name.clone(), std::env::var(name).ok()?));
-        if !self.file.with_file_name(DOT_ENV).exists() && !Path::new(DOT_ENV).exists() {
+        if !self.files[0].with_file_name(DOT_ENV).exists() && !Path::new(DOT_ENV).exists() {
             return Ok(names.iter().filter_map(is_set).collect());
         }
 
@@ -128,8 +137,9 @@ impl<'a> Compose<'a> {
 
     /// Returns what a subcommand prints. `addition` is a further file, which no error shows.
     fn run(&self, addition: Option<&Path>, arguments: &[&str]) -> Result<String, ComposeError> {
-        let file = self.file.to_string_lossy();
-        let words = [self.program, &["-f", &file], arguments].concat();
+        let files = Vec::from_iter(self.files.iter().map(|file| file.to_string_lossy()));
+        let flags = Vec::from_iter(files.iter().flat_map(|file| ["-f", file]));
+        let words = [self.program, &flags, arguments].concat();
         let failed = |output: String| {
             let lines = Vec::from_iter(output.lines().filter(|line| !line.trim().is_empty()));
             let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].iter();

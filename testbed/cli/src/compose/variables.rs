@@ -23,10 +23,10 @@ pub(super) struct Written {
 }
 
 impl Written {
-    pub(super) fn in_file(file: &Path) -> Self {
+    pub(super) fn in_files(files: &[PathBuf]) -> Self {
         let mut written = Self::default();
         written.names.insert("COMPOSE_PROFILES".to_owned());
-        written.add_file(file);
+        files.iter().for_each(|file| written.add_file(file));
 
         // Each checkout has other directories.
         written.names.retain(|name| name != "PWD" && name != "HOME");
@@ -67,6 +67,10 @@ impl Written {
             let name = String::from_iter(reference.trim_prefix('{').chars().take_while(is_in_name));
             self.names.extend((!name.is_empty()).then_some(name));
         }
+        // That of a secret or a config is the name of a variable, and so is one without a value.
+        if key == "environment" && !text.contains(['=', '$']) {
+            self.names.insert(text.clone());
+        }
         if ["file", "include", "path"].contains(&key) && super::is_file(&text) {
             self.add_file(&file.with_file_name(&text));
         }
@@ -85,13 +89,6 @@ impl Written {
         }
         all.retain(|name, _| self.names.contains(name));
         all.extend(resolved);
-
-        for variable in project.secrets.values().chain(project.configs.values()) {
-            let name = variable.environment.iter().cloned();
-            all.extend(
-                name.filter_map(|name| std::env::var(&name).ok().map(|value| (name, value))),
-            );
-        }
 
         for (service, own) in &project.services {
             for (name, value) in &own.environment {

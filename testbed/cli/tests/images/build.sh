@@ -32,6 +32,7 @@ build() {
         large) bootstrap large essential "$(paste -sd, large.packages)"; return ;;
         musl)
             musl-gcc -o "$work/counter" counter.c
+            musl-gcc -o "$work/echo" echo.c
             cp -L /lib/ld-musl-x86_64.so.1 "$work"
             ;;
         gitea)

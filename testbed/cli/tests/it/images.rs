@@ -3,6 +3,8 @@
 //! Goal: a container sees what it would under Docker, and what a run cannot obey is refused.
 
 mod deployments;
+mod invariants;
+mod like_docker;
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -12,6 +14,9 @@ use std::process::{Command, Stdio};
 use crate::program::{Ended, Site, wait_until};
 
 const IMAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/images");
+
+/// Lets a script find the Compose of `.ci/install`, in place of version 1 from Debian.
+const NEW_COMPOSE: &str = "PATH=/opt/compose/bin:$PATH";
 
 /// A Redis on a volume, which syncs its log as the variable `SYNC` says.
 const REDIS: &str = r#"
@@ -339,7 +344,8 @@ fn each_mistake_gets_one_message() {
         (format!("{shell}, user: ann"), "\"ann\""),
         (format!("{shell}, privileged: true"), "`privileged`"),
         (format!("{shell}, cap_add: [NET_ADMIN]"), "`NET_ADMIN`"),
-        (format!("{shell}, volumes: ['/var/run/docker.sock:/docker.sock']"), "cannot mount"),
+        (format!("{shell}, volumes: ['/var/run/docker.sock:/d.sock']"), "ignore: [/d.sock]"),
+        (format!("{shell}, stop_signal: SIGRTMIN+31"), "is no signal"),
         (format!("{shell}, x-splitbrain: {{ tolerate: [] }}"), "`tolerate`"),
         (format!("{shell}, depends_on: [nobody]"), "config` fails"),
     ] {
@@ -350,6 +356,42 @@ fn each_mistake_gets_one_message() {
 
     site.write("compose.yaml", REDIS);
     site.line("run no-faults -s compose.yaml --backend local").explains(2, &[]);
+}
+
+#[test]
+#[ignore = "long, needs images"]
+fn files_are_merged_and_no_field_is_left_out_in_silence() {
+    let site = site(&["shell"]);
+    let says = |word| format!("services: {{ web: {{ command: nc -ll -p 80 -e echo {word} }} }}");
+    site.write("compose.override.yaml", &says("override"));
+    site.write("other.yaml", &says("other"));
+    site.write(
+        "compose.yaml",
+        "services: { web: { image: splitbrain-test/shell, command: nc -ll -p 80 -e echo base, \
+         ports: ['18080:80'], mem_limit: 1g, labels: { a: b } } }",
+    );
+
+    for (files, word) in [
+        ("compose.yaml", "override"),
+        ("compose.yaml:", "base"),
+        ("compose.yaml:other.yaml", "other"),
+    ] {
+        site.write("test.sh", &format!("grep {word} < /dev/tcp/localhost/18080"));
+        site.line(&format!("run no-faults --seed 1 -s {files} -- bash test.sh"))
+            .assert(0, &["a run leaves out mem_limit of web\n"]);
+    }
+    site.line("shrink no-faults --seed 1 -s compose.yaml:other.yaml --out bug -- false")
+        .assert(0, &[]);
+    site.line("replay bug").assert(1, &["has the same operations"]);
+
+    // What these programs print cannot be trusted, or has a field that a run cannot obey.
+    let with_compose = |script: &str| {
+        site.script("bin/docker", &format!("#!/bin/sh\n{script}"));
+        site.shell("PATH=$PWD/bin bin/splitbrain run no-faults -s compose.yaml -- true")
+    };
+    with_compose("echo podman-compose version 1.6.0").assert(2, &["install Docker Compose, which"]);
+    with_compose("echo '{ name: a, services: {}, jobs: { b: { image: c } } }'")
+        .assert(2, &["it has `jobs`"]);
 }
 
 /// Regression: only second starts were tested, so this passed.

@@ -32,7 +32,9 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
-pub use self::container::{ContainerSection, Mount, MountSource, PublishedPort, Restart};
+pub use self::container::{
+    COMPOSE_FILES, ContainerSection, ExtraHost, Mount, MountSource, PublishedPort, Restart,
+};
 pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};
 pub(crate) use self::parameter::flattened;

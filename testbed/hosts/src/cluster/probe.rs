@@ -1,6 +1,7 @@
 //! Short-lived commands and requests of a system file: probes, roles and actions.
 
 mod containers;
+mod invariant;
 mod output;
 mod request;
 mod role;

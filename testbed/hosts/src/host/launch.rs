@@ -14,7 +14,7 @@ use testbed::spec::system::NodeCommand;
 use testbed::workload::shell_line;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe::{Receiver, Sender};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 #[cfg(target_os = "linux")]
 use super::descendant::{Descendant, Workers};
@@ -121,6 +121,7 @@ impl Launch {
         host: Endpoint,
         start: impl Fn(Self) -> io::Result<P>,
     ) -> Result<Vec<P>, Error> {
+        layout.started.lock().insert(host, Instant::now());
         let mut launches = Vec::new();
         if let Some(node) = layout.node_command() {
             launches.push(Self::of_node(layout, host, node.clone()).map_err(cannot_start(host))?);

@@ -6,9 +6,12 @@
 //! SUBNET.(201 + k)  service host k   SANDBOX/NAME/
 //! SUBNET.254        the clients      SANDBOX/clients/ {shared}; logs of clients and observers
 //! ```
+//!
+//! A host with an image may state another address.
 
 mod container;
 mod exits;
+mod network;
 mod placeholders;
 mod upgrade;
 
@@ -34,6 +37,7 @@ use testbed::run::subject::normalized;
 use testbed::run::variables::{PROXIES, locates_code};
 use testbed::spec::scenario::{Parameters, Scenario, Scope};
 use testbed::spec::system::{NodeCommand, PartSection, Probe, Template, Variant};
+use tokio::time::Instant;
 
 pub(crate) use self::container::Container;
 pub(crate) use self::exits::Exit;
@@ -84,6 +88,8 @@ pub struct Layout {
     containers: Mutex<BTreeMap<Endpoint, Arc<Container>>>,
     volumes: Volumes,
     exits: Mutex<Exits>,
+    /// When the servers of each host have started last.
+    pub(crate) started: Mutex<BTreeMap<Endpoint, Instant>>,
     plan: Plan,
     subnet: [u8; 3],
     sandbox: Sandbox,
@@ -122,6 +128,7 @@ impl Layout {
         let root = files::root_of(&plan.scenario, named, sandbox.dir())?;
         let mut layout = Self::new(plan, sandbox, Some(root), OWN_SUBNET)?;
 
+        layout.check_addresses()?;
         layout.hosts().try_for_each(|host| layout.renew_container(host))?;
         layout.volumes = layout.place_volumes()?;
         Ok(layout)
@@ -146,6 +153,7 @@ impl Layout {
             containers: Mutex::default(),
             volumes: Volumes::default(),
             exits: Mutex::default(),
+            started: Mutex::default(),
         };
         layout.create_dirs()?;
         Ok(layout)
@@ -218,6 +226,10 @@ impl Layout {
 
     /// The address of a host.
     pub fn ip(&self, host: Endpoint) -> Ipv4Addr {
+        if let Some(address) = self.fixed_address(host) {
+            return address;
+        }
+
         let last = match host {
             Endpoint::Node(id) => id as usize,
             Endpoint::Service(_) => {

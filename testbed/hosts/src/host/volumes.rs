@@ -194,11 +194,11 @@ impl Volumes {
         let section = topology.section_of(by.host).expect("only a part has an image");
         let mut mounts = section.container().volumes.clone();
         for mount in &mut mounts {
-            mount.target = by.image.resolve(&mount.target);
             if let MountSource::Bind(path) = &mut mount.source {
                 *path = real_path(&topology.scope_of(by.host).dir().join(&path));
-                check_bound(by.host, path)?;
+                check_bound(by.host, path, &mount.target)?;
             }
+            mount.target = by.image.resolve(&mount.target);
         }
 
         let in_memory =
@@ -260,14 +260,12 @@ impl Volumes {
             Identity::Directory(dir) => {
                 let limit = if hosts.len() > 1 { COPIED_IF_SHARED } else { COPIED };
                 let listed = list(dir, is_skipped, Some(limit));
-                match listed.map_err(|error| refusal(main.host, dir, error))? {
+                let refuse =
+                    |why: &str| refusal(group[0].by.host, dir, &group[0].mount.target, why);
+                match listed.map_err(|error| refuse(&error.to_string()))? {
                     Some(content) => (dir.as_path(), (dir.clone(), content)),
                     None if hosts.len() > 1 => {
-                        return Err(refusal(
-                            main.host,
-                            dir,
-                            "it is too large to be copied for each run",
-                        ));
+                        return Err(refuse("it is too large to be copied for each run"));
                     }
                     None => {
                         group.iter().for_each(|used| self.attach_directly(used));
@@ -392,18 +390,18 @@ fn list(
 }
 
 /// Refuses a source through which a container would use the real machine.
-fn check_bound(host: Endpoint, path: &Path) -> Result<(), Error> {
+fn check_bound(host: Endpoint, path: &Path, target: &Path) -> Result<(), Error> {
     let is_special = path.exists() && !path.is_file() && !path.is_dir();
     let is_of_machine = path.parent().is_none()
         || OF_KERNEL.iter().any(|dir| path.starts_with(dir))
         || path.ends_with("docker.sock");
     if is_special || is_of_machine {
         let why = "a run cannot reach the devices and sockets of your machine";
-        return Err(refusal(host, path, why));
+        return Err(refusal(host, path, target, why));
     }
     Ok(())
 }
 
-fn refusal(host: Endpoint, path: &Path, why: impl ToString) -> Error {
-    Error::Mount { host, path: path.to_owned(), why: why.to_string() }
+fn refusal(host: Endpoint, path: &Path, target: &Path, why: impl ToString) -> Error {
+    Error::Mount { host, path: path.to_owned(), target: target.into(), why: why.to_string() }
 }

@@ -9,17 +9,16 @@ use std::path::{Path, PathBuf};
 
 use flate2::bufread::MultiGzDecoder;
 use oci_spec::image::{Arch, Descriptor, ImageConfiguration, ImageIndex, ImageManifest, Os};
-use ruzstd::decoding::StreamingDecoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
+use super::health::HealthConfig;
 use super::layer::normalized;
+use super::zstd;
 use crate::error::ImageError;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// Maximum bytes of a manifest or a config.
 const JSON_BYTES_MAX: u64 = 16 << 20;
@@ -41,7 +40,7 @@ pub(super) struct Content {
     /// The SHA-256 of its config, in hexadecimal.
     pub(super) hash: String,
     pub(super) config: ImageConfiguration,
-    pub(super) health_test: Vec<String>,
+    pub(super) health: HealthConfig,
     /// The lowest comes first.
     pub(super) layers: Vec<Layer>,
 }
@@ -60,6 +59,12 @@ struct Parts {
     layers: Option<Vec<PathBuf>>,
 }
 
+/// The fields of a config that only Docker's format has.
+#[derive(Deserialize)]
+struct DockerConfig {
+    config: Option<HealthConfig>,
+}
+
 fn invalid(why: impl ToString) -> ImageError {
     ImageError::Invalid(why.to_string())
 }
@@ -74,7 +79,7 @@ impl Archive {
         let mut path = path.to_owned();
         let mut bytes = BufReader::new(File::open(&path)?);
         let start = bytes.fill_buf()?;
-        if start.starts_with(&GZIP_MAGIC) || start.starts_with(&ZSTD_MAGIC) {
+        if start.starts_with(&GZIP_MAGIC) || zstd::is_start(start) {
             path = work.join("decompressed");
             io::copy(&mut decompressed(bytes)?, &mut File::create(&path)?).map_err(invalid)?;
         }
@@ -122,7 +127,7 @@ impl Archive {
 
         let bytes = self.bytes(&parts.config)?;
         let config: ImageConfiguration = parse(&parts.config, &bytes)?;
-        let test = parse::<Value>(&parts.config, &bytes)?["config"]["Healthcheck"]["Test"].clone();
+        let of_docker: DockerConfig = parse(&parts.config, &bytes)?;
 
         let paths = parts.layers.unwrap_or_default();
         let diff_ids = config.rootfs().diff_ids().clone();
@@ -134,7 +139,7 @@ impl Archive {
         Ok(Content {
             hash: hex::encode(Sha256::digest(&bytes)),
             config,
-            health_test: serde_json::from_value(test).unwrap_or_default(),
+            health: of_docker.config.unwrap_or_default(),
             layers: layers.collect(),
         })
     }
@@ -226,8 +231,8 @@ fn decompressed(mut bytes: impl BufRead + 'static) -> io::Result<Box<dyn Read>> 
     let start = bytes.fill_buf()?;
     Ok(if start.starts_with(&GZIP_MAGIC) {
         Box::new(MultiGzDecoder::new(bytes))
-    } else if start.starts_with(&ZSTD_MAGIC) {
-        Box::new(StreamingDecoder::new(bytes).map_err(io::Error::other)?)
+    } else if zstd::is_start(start) {
+        Box::new(zstd::Frames::new(bytes))
     } else {
         Box::new(bytes)
     })

@@ -11,6 +11,8 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use root::{Owner, Owners};
 use tar::EntryType;
 
@@ -107,6 +109,10 @@ impl Tree {
             EntryType::Link => {
                 let original = self.place_of(&target)?.ok_or(io::ErrorKind::IsADirectory)?;
                 fs::hard_link(within(&self.dir, &original), &real)?;
+            }
+            EntryType::Fifo => {
+                mkfifo(&real, Mode::empty())?;
+                fs::set_permissions(&real, mode(OF_FILE, 0o400)?)?;
             }
             _ => return Ok(()), // A machine has its own devices.
         }

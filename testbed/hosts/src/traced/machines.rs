@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -20,7 +20,7 @@ use testbed::seed::{one_of, stream};
 use testbed::spec::scenario::{ConnectionFault, MachineFault};
 use testbed::units::nanoseconds;
 use tokio::sync::oneshot;
-use tracer::{Breakpoint, Config, Machine, Tracer, UPTIME};
+use tracer::{Breakpoint, Config, ForwardedPort, Machine, Tracer, UPTIME};
 use world::network::journal::Path;
 use world::{Clock, Network};
 
@@ -114,6 +114,20 @@ fn dirs_of(layout: &Layout, node: Endpoint) -> NodeDirs {
     NodeDirs { root, data, exempt }
 }
 
+/// The published ports, as a host sees them: they belong to the machine of the clients.
+fn forwarded_ports(layout: &Layout, host: Endpoint) -> Vec<ForwardedPort> {
+    let is_own = host == Endpoint::Clients;
+    let ip = if is_own { Ipv4Addr::LOCALHOST } else { layout.ip(Endpoint::Clients) };
+    let published = layout.published_ports().into_iter();
+    published
+        .map(|(port, to)| ForwardedPort {
+            is_udp: port.is_udp,
+            from: SocketAddrV4::new(ip, port.published),
+            to,
+        })
+        .collect()
+}
+
 impl Machines {
     /// Creates machines on which nothing runs yet. Their time begins now. `recording` says what
     /// the tracer records.
@@ -148,9 +162,7 @@ impl Machines {
             if let Some(container) = &container {
                 machine.host_name.clone_from(&container.host_name);
             }
-            if host == Endpoint::Clients {
-                machine.forwarded_ports = layout.published_ports();
-            }
+            machine.forwarded_ports = forwarded_ports(layout, host);
 
             machine.cpus = cpus_of(layout, seed, host, config.machines.len());
             machine.known_hosts = view.is_connected.then(|| layout.known_hosts(host));
@@ -167,10 +179,14 @@ impl Machines {
             config.machines.push(machine);
         }
 
-        let tracer = Tracer::start(config).map_err(|error| match error {
+        let mut tracer = Tracer::start(config).map_err(|error| match error {
             tracer::Error::Root(error) => Error::Isolation(error).into(),
             _ => Failure::new(Kind::NeedsRealTime, format!("the nodes {error}")),
         })?;
+        for (from, to) in layout.unlinked_pairs() {
+            tracer.network().link(layout.ip(from), layout.ip(to)).is_cut = true;
+        }
+
         Ok(Arc::new(Self {
             hosts,
             driver: SharedDriver::new(Driver::new(tracer, progress.clone())),
@@ -334,9 +350,9 @@ impl Hosts for Machines {
 
     fn signal(&self, host: Endpoint, signal: Signal) -> Result<(), Error> {
         if signal == Signal::SIGTERM {
-            let signal = self.layout.container(host).map_or(signal, |own| own.stop_signal);
+            let signal = self.layout.container(host).map_or(signal as i32, |own| own.stop_signal);
             for server in &self.host(host).servers {
-                self.driver.get().change().terminate(server.id, signal as i32);
+                self.driver.get().change().terminate(server.id, signal);
             }
         } else {
             self.host(host).is_paused = signal == Signal::SIGSTOP;
@@ -366,6 +382,11 @@ impl Hosts for Machines {
     }
 
     fn change_link(&self, from: Endpoint, to: Endpoint, change: LinkChange) -> Result<(), Error> {
+        // The end of a partition must not join them.
+        if !self.layout.are_linked(from, to) {
+            return Ok(());
+        }
+
         let mut driver = self.driver.get();
         let link = driver.change().network().link(self.layout.ip(from), self.layout.ip(to));
         change.apply_to(link);

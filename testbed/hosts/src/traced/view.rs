@@ -99,6 +99,7 @@ impl View {
             command.working_dir = Some(container.working_dir.clone());
             command.credentials = Credentials::new(account.owner, account.further_groups.clone());
             command.is_container = job.is_server();
+            command.has_input = job.is_server() && container.has_input;
         }
         if let Purpose::Node(node) = &job.purpose {
             command.program = self.command_line[0].clone().into();
@@ -112,10 +113,11 @@ impl View {
                 .into_iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
-            has_input: matches!(
-                job.purpose,
-                Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)
-            ),
+            has_input: command.has_input
+                || matches!(
+                    job.purpose,
+                    Purpose::Client { .. } | Purpose::ProbeClient | Purpose::Node(_)
+                ),
             may_keep_data: job.is_server() || matches!(job.purpose, Purpose::Client { .. }),
             is_test: job.is_command(),
             merges_output: matches!(job.purpose, Purpose::Server { .. } | Purpose::Command { .. }),

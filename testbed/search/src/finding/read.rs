@@ -225,8 +225,11 @@ impl SavedFinding {
 
         // The finding's own copy of the system file lacks any fix.
         let own_copy = self.dir.join("system.toml").canonicalize().ok();
+        let exists = |file: &str| fs::canonicalize(file).is_ok_and(|path| Some(path) != own_copy);
         for file in files {
-            if !fs::canonicalize(&file).is_ok_and(|path| Some(path) != own_copy) {
+            // Several Compose files are joined by colons.
+            let has_parts = file.contains(':') && file.split_terminator(':').all(exists);
+            if !exists(&file) && !has_parts {
                 return Err(FindingError::NoSubject(printable(&file).into_owned()).of(&self.dir));
             }
         }

@@ -27,7 +27,7 @@ mod splice;
 mod unix;
 
 use std::collections::VecDeque;
-use std::net::{Shutdown, SocketAddr};
+use std::net::Shutdown;
 
 use nix::errno::Errno;
 use nix::libc;
@@ -200,11 +200,9 @@ pub(super) fn connect(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) ->
         return Ok(Outcome::Return(0));
     }
 
-    let mut peer = address.as_destination(call.network(), socket)?;
+    let peer = address.as_destination(call.network(), socket)?;
     let is_stream = endpoint.is_stream(call)?;
-    if is_stream {
-        peer = forwarded(call, peer).unwrap_or(peer);
-    }
+    let peer = call.machine().forwarded(peer, !is_stream);
     if is_stream
         && !call.network().is_inside(peer.ip())
         && call.cluster.liberties.len() < OUTSIDE_NOTED_MAX
@@ -226,19 +224,6 @@ pub(super) fn connect(call: &mut Call, fd: Fd, address: Ptr<u8>, length: u32) ->
         }
         Err(error) => Err(error.into()),
     }
-}
-
-/// Where a port of `localhost` leads, if that is another machine.
-fn forwarded(call: &mut Call, peer: SocketAddr) -> Option<SocketAddr> {
-    let ip = peer.ip().to_canonical();
-    let target = *call.machine().forwarded_ports.get(&peer.port())?;
-
-    let mapped = SocketAddr::from((target.ip().to_ipv6_mapped(), target.port()));
-    (ip.is_loopback() || ip.is_unspecified()).then_some(if peer.is_ipv6() {
-        mapped
-    } else {
-        target.into()
-    })
 }
 
 pub(super) fn shutdown(call: &mut Call, fd: Fd, how: i32) -> Handled {

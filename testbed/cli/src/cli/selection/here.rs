@@ -8,6 +8,7 @@ use serde::Deserialize;
 use testbed::error::Error;
 use testbed::notice;
 use testbed::spec::scenario::{Random, Scenario};
+use testbed::spec::system::COMPOSE_FILES;
 use testbed::workload::WorkloadKind;
 
 use super::Selection;
@@ -15,10 +16,6 @@ use crate::cli::Host;
 
 pub(in crate::cli) const SYSTEM_FILE: &str = "system.toml";
 pub(in crate::cli) const NODE_FILE: &str = "node.toml";
-
-/// The files that Compose looks for, in its order.
-const COMPOSE_FILES: [&str; 4] =
-    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// `node.toml`: the flags for a node that communicates over stdin and stdout.
 #[derive(Deserialize)]

@@ -145,6 +145,7 @@ impl Failure {
         match (self.kind, &self.label, self.host.and_then(Endpoint::service)) {
             (Kind::Misbehaved, Some(deed), _) => deed.clone(),
             (Kind::CommandFailed, Some(test), _) => format!("{test} fails"),
+            (Kind::Invariant, Some(name), _) => format!("the invariant {name} is broken"),
             (Kind::Panicked, Some(place), _) => format!("panic at {place}"),
             (Kind::NodeStopped, _, Some(service)) => format!("{service} stopped"),
             (kind, ..) => kind.row().title.to_owned(),
@@ -161,6 +162,7 @@ impl Failure {
             (Kind::NotReady, ..) => format!("the cluster never became ready: {detail}"),
             (Kind::FaultFailed, ..) => format!("a fault could not be injected or healed: {detail}"),
             (Kind::Unreadable, ..) => format!("{detail} cannot be read after the last fault"),
+            (Kind::Invariant, Some(_), _) => format!("{}: {detail}", self.title()),
             (Kind::Invariant, ..) => format!("an invariant of the protocol is broken: {detail}"),
             (Kind::Panicked, ..) => format!("panicked: {detail}"),
             (Kind::BadHistory, ..) => format!("the history contradicts itself: {detail}"),

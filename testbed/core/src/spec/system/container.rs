@@ -2,6 +2,8 @@
 //! `docs/testbed/compose.md` is the reference.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::num::NonZero;
 use std::path::{Component, Path, PathBuf};
 
 use serde::Deserialize;
@@ -9,6 +11,10 @@ use serde::Deserialize;
 use super::Template;
 use crate::problem::Problem;
 use crate::units::HumanDuration;
+
+/// The files that Compose looks for, in its order.
+pub const COMPOSE_FILES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// What a machine changes in its image. Each field replaces that of the image, or adds to its list.
 #[derive(Debug, Default, Deserialize)]
@@ -35,19 +41,44 @@ pub struct ContainerSection {
     pub stop_signal: Option<String>,
     /// The time that it gets after that signal, before it is killed. Default: 10 s.
     pub stop_grace_period: Option<HumanDuration>,
-    /// A program and its arguments that succeed once it is ready. An empty list means none.
+    /// Whether its stdin stays open. Otherwise that is at its end.
+    #[serde(default)]
+    pub stdin_open: bool,
+    /// A program and its arguments that succeed once it is ready, or `CMD-SHELL` and a script. An
+    /// empty list means none.
     pub healthcheck: Option<Vec<Template>>,
     /// The time after which that program has failed. Default: 30 s.
     pub healthcheck_timeout: Option<HumanDuration>,
+    /// The time between two checks that count. Default: 30 s.
+    pub healthcheck_interval: Option<HumanDuration>,
+    /// The number of failed checks after which its dependents give up. Default: 3.
+    pub healthcheck_retries: Option<NonZero<u16>>,
+    /// The time after its start in which no failed check counts.
+    pub healthcheck_start_period: Option<HumanDuration>,
+    /// Whether programs can write only to its mounts.
+    #[serde(default)]
+    pub read_only: bool,
     /// Mounts, as `SOURCE:TARGET`, `SOURCE:TARGET:ro` or `TARGET`.
     #[serde(default)]
     pub volumes: Vec<Mount>,
     /// Directories in memory, which each start empties.
     #[serde(default)]
     pub tmpfs: Vec<PathBuf>,
-    /// The ports of `localhost` that lead commands to it, as `PUBLISHED:TARGET`.
+    /// The ports of `localhost` that lead commands to it, as `PUBLISHED:TARGET` with an optional
+    /// `/udp`.
     #[serde(default)]
     pub ports: Vec<PublishedPort>,
+    /// Whether it will listen on a port, although it publishes none.
+    #[serde(default)]
+    pub expose: bool,
+    /// Its networks. Two images reach each other only if they share one. Default: `default`.
+    pub networks: Option<Vec<String>>,
+    /// Its address, in place of one that the run chooses.
+    pub ipv4_address: Option<Ipv4Addr>,
+    /// Further host names that it resolves: to an address, or with `host-gateway` to the machine of
+    /// the commands.
+    #[serde(default)]
+    pub extra_hosts: BTreeMap<String, ExtraHost>,
 }
 
 impl ContainerSection {
@@ -55,6 +86,35 @@ impl ContainerSection {
     pub(crate) fn templates(&self) -> impl Iterator<Item = &Template> {
         let lists = [&self.entrypoint, &self.command, &self.healthcheck];
         lists.into_iter().flatten().flatten().chain(self.environment.values())
+    }
+
+    /// The names of its networks.
+    pub fn networks(&self) -> impl Iterator<Item = &str> {
+        let default = self.networks.is_none().then_some("default");
+        self.networks.iter().flatten().map(String::as_str).chain(default)
+    }
+}
+
+/// A value of `extra_hosts`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(try_from = "String")]
+pub enum ExtraHost {
+    /// The machine of the commands, which stands for the host of Docker.
+    Gateway,
+    /// A fixed address.
+    Address(Ipv4Addr),
+}
+
+impl TryFrom<String> for ExtraHost {
+    type Error = Problem;
+
+    fn try_from(text: String) -> Result<Self, Problem> {
+        match text.parse() {
+            Ok(address) => Ok(Self::Address(address)),
+            Err(_) if text == "host-gateway" => Ok(Self::Gateway),
+            Err(_) => Err(Problem::range("an extra host", text, "host-gateway, an IPv4 address")),
+        }
     }
 }
 
@@ -130,14 +190,17 @@ pub struct PublishedPort {
     pub published: u16,
     /// The port of the machine. If several entries have the same, they lead to replicas in turn.
     pub target: u16,
+    /// Whether both are ports of UDP, and not of TCP.
+    pub is_udp: bool,
 }
 
 impl TryFrom<String> for PublishedPort {
     type Error = Problem;
 
     fn try_from(text: String) -> Result<Self, Problem> {
-        let ports = text.split_once(':').and_then(|(published, target)| {
-            Some(Self { published: published.parse().ok()?, target: target.parse().ok()? })
+        let is_udp = text.ends_with("/udp");
+        let ports = text.trim_suffix("/udp").split_once(':').and_then(|(published, target)| {
+            Some(Self { published: published.parse().ok()?, target: target.parse().ok()?, is_udp })
         });
         ports
             .ok_or(Problem::Invalid(format!("\"{text}\" is no pair of ports, such as \"8080:80\"")))

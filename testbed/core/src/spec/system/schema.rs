@@ -23,7 +23,7 @@ implement! {
     Pattern => |_| json!({ "type": "string" }),
     Scratch => |_| json!({ "type": "string" }),
     Mount => |_| matching("^([^:]+:)?/[^:]+(:ro)?$"),
-    PublishedPort => |_| matching("^[0-9]+:[0-9]+$"),
+    PublishedPort => |_| matching("^[0-9]+:[0-9]+(/udp)?$"),
     Restart => |_| matching("^(no|always|unless-stopped|on-failure(:[0-9]+)?)$"),
     Check => |_| one_of(explanations().map(Check::of)),
     WorkloadKind => |_| json!({ "anyOf": [one_of(workload::ALL), matching(r"\.toml$")] }),

@@ -15,12 +15,10 @@ use crate::host::launch::Purpose;
 use crate::host::listener::Listener;
 
 /// Time after which a container that listens on no port counts as a worker, which never will. One
-/// that is probably a server gets longer.
+/// that is probably a server gets longer, and one that says so gets the time for a first start.
 const WORKER_AFTER: Duration = Duration::from_secs(3);
 const SERVER_LISTENS_WITHIN: Duration = Duration::from_secs(30);
-
-/// The default of Docker.
-const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const EXPOSED_LISTENS_WITHIN: Duration = Duration::from_secs(120);
 
 impl Prober<'_> {
     /// Waits until the parts are ready on which a part depends, as far as they start without that.
@@ -36,6 +34,9 @@ impl Prober<'_> {
             let is_only_earlier =
                 part.section.after.iter().any(|name| name.get_ref() == other.own_name);
             if is_awaited && !is_only_earlier {
+                for &host in other.hosts.iter().filter(|_| is_awaited_by_health(other)) {
+                    self.wait(None, || self.is_healthy_in_time(host)).await?;
+                }
                 self.wait_for_container(other).await?;
             }
         }
@@ -90,27 +91,49 @@ impl Prober<'_> {
     /// Runs the health check of a host once, if it has one.
     pub(crate) async fn is_healthy(self, host: Endpoint) -> Result<(), NotYet> {
         let container = self.layout.container(host).filter(|_| !self.layout.is_done(host));
-        let words = container.map(|container| container.health_check.clone()).unwrap_or_default();
-        if words.is_empty() {
+        let Some(check) = container.as_ref().and_then(|own| own.health_check.as_ref()) else {
             return Ok(());
-        }
+        };
 
         let purpose = |stdout| Purpose::Probe { stdout };
-        let stated = self.layout.section(host).and_then(|it| it.container().healthcheck_timeout);
-        let timeout = stated.map_or(HEALTH_CHECK_TIMEOUT, |timeout| timeout.0);
-        let output = self.run_as(words.into(), purpose, host, timeout).await;
+        let output = self.run_as(check.words.clone().into(), purpose, host, check.timeout).await;
         if output.is_ok() {
             return Ok(());
         }
         Err(NotYet::Unhealthy { host, how: output.how_with_stdout() })
     }
 
+    /// The same, but a failure is final if Docker would have called the host unhealthy by then.
+    async fn is_healthy_in_time(self, host: Endpoint) -> Result<(), NotYet> {
+        let began = Instant::now();
+        let Err(reason) = self.is_healthy(host).await else { return Ok(()) };
+
+        if self.last_chance(host, began.elapsed()).is_none_or(|last| began < last) {
+            return Err(reason);
+        }
+        let why = format!(
+            "{host} is unhealthy, so its dependents do not start; if it needs more time, raise the \
+             `start_period` or the `retries` of its health check. At last, {reason}"
+        );
+        Err(NotYet::Broken { why })
+    }
+
+    /// When the last check that Docker allows begins, if each takes some time to fail.
+    fn last_chance(self, host: Endpoint, takes: Duration) -> Option<Instant> {
+        let since_start = self.layout.container(host)?.health_check.as_ref()?.last_chance(takes);
+        self.layout.started.lock().get(&host)?.checked_add(since_start)
+    }
+
     /// Gives the containers of parts that have just started the time to open their ports.
     pub(super) async fn let_open_ports(self, parts: &[Part<'_>]) {
         let began = Instant::now();
         for part in parts.iter().filter(|part| part.section.image.is_some() && !part.section.job) {
-            let patience =
-                if self.seems_to_serve(part) { SERVER_LISTENS_WITHIN } else { WORKER_AFTER };
+            let mut deadline = began + self.time_to_listen(part);
+            if is_awaited_by_health(part)
+                && let Some(last) = self.last_chance(part.hosts[0], Duration::ZERO)
+            {
+                deadline = deadline.min(last);
+            }
             let is_starting = || {
                 let states = self.hosts.states();
                 let runs = |host: &Endpoint| {
@@ -119,27 +142,41 @@ impl Prober<'_> {
                 part.hosts.iter().any(runs) && self.has_open_port(part).is_err()
             };
 
-            while began.elapsed() < patience && is_starting() {
+            while Instant::now() < deadline && is_starting() {
                 sleep(RETRY_AFTER).await;
             }
         }
     }
 
-    fn seems_to_serve(self, part: &Part<'_>) -> bool {
+    fn time_to_listen(self, part: &Part<'_>) -> Duration {
         let system = part.scope.variant;
         let section = part.section.container();
         let is_needed =
             |other: &Part<'_>| system.dependencies(other.own_name).contains(&part.own_name);
 
         // A worker often has the image of a web server, and another command.
-        let has_usual_command = section.command.is_none() && section.entrypoint.is_none();
+        let mut arguments = section.command.iter().flatten();
+        let has_usual_command = section.entrypoint.is_none()
+            && arguments.next().is_none_or(|first| first.text().starts_with('-'));
         let container = self.layout.container(part.hosts[0]);
         let exposes = container.is_some_and(|container| {
             container.image.config.exposed_ports().as_ref().is_some_and(|ports| !ports.is_empty())
         });
 
-        !section.ports.is_empty()
-            || (exposes && has_usual_command)
-            || part.scope.parts().iter().any(is_needed)
+        if section.expose || (exposes && has_usual_command) {
+            EXPOSED_LISTENS_WITHIN
+        } else if !section.ports.is_empty() || part.scope.parts().iter().any(is_needed) {
+            SERVER_LISTENS_WITHIN
+        } else {
+            WORKER_AFTER
+        }
     }
+}
+
+/// Whether another part states that it waits for the health check of this one.
+fn is_awaited_by_health(part: &Part<'_>) -> bool {
+    let names_it = |other: &Part<'_>| {
+        other.section.depends_on.iter().flatten().any(|name| name.get_ref() == part.own_name)
+    };
+    !part.section.job && part.section.ready.is_none() && part.scope.parts().iter().any(names_it)
 }

@@ -85,5 +85,5 @@ impl Output {
 /// does not show that.
 fn missing_program(stderr: &str) -> Option<&str> {
     let lacks = |line: &str| line.ends_with("not found") || line.ends_with("Permission denied");
-    stderr.lines().find(|line| line.starts_with("sh: ") && lacks(line))
+    stderr.lines().find(|line| line.trim_prefix("/bin/").starts_with("sh: ") && lacks(line))
 }

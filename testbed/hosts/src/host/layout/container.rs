@@ -1,7 +1,5 @@
 //! The hosts that have an image: their roots, and what their programs are started with.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,7 +14,7 @@ use crate::error::{Error, ImageError};
 use crate::host::data;
 use crate::host::files;
 use crate::host::volumes::{Candidate, Place, Volumes};
-use crate::image::{Account, Image, health_check};
+use crate::image::{Account, HealthCheck, Image};
 
 /// Where a container has the user's files, before they are mounted at their targets.
 const BOUND: &str = "/splitbrain/bound";
@@ -24,18 +22,24 @@ const BOUND: &str = "/splitbrain/bound";
 /// The `PATH` of an image that has none.
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// The real-time signals, as Docker numbers them.
+const SIGRTMIN: i32 = 34;
+const SIGRTMAX: i32 = 64;
+
 /// An image with the changes of a host's section.
 pub(crate) struct Container {
     pub(crate) image: Arc<Image>,
     /// Its entry point with all arguments. It is empty only if the section has `run` or `process`.
     pub(crate) command: Vec<String>,
-    /// The same for its health check, which it need not have.
-    pub(crate) health_check: Vec<String>,
+    pub(crate) health_check: Option<HealthCheck>,
     pub(crate) environment: Variables,
     pub(crate) account: Account,
     pub(crate) working_dir: PathBuf,
     pub(crate) host_name: String,
-    pub(crate) stop_signal: Signal,
+    /// The number of the signal that asks it to stop.
+    pub(crate) stop_signal: i32,
+    pub(crate) has_input: bool,
+    is_read_only: bool,
 }
 
 impl Layout {
@@ -78,7 +82,9 @@ impl Layout {
             Some(Vec::from_iter(stated.as_ref()?.iter().map(|word| self.render_own(word, host))))
         };
 
+        // Docker takes one empty word for no entry point.
         let entrypoint = words(&section.entrypoint).or(config.entrypoint().clone());
+        let entrypoint = entrypoint.filter(|words| *words != [""]);
         let usual_arguments = config.cmd().clone().filter(|_| section.entrypoint.is_none());
         let arguments = words(&section.command).or(usual_arguments);
 
@@ -100,13 +106,14 @@ impl Layout {
         let stop_signal = section.stop_signal.as_ref().or(config.stop_signal().as_ref());
         Ok(Container {
             command: entrypoint.into_iter().chain(arguments).flatten().collect(),
-            health_check: words(&section.healthcheck)
-                .unwrap_or_else(|| health_check(&image.health_test)),
+            health_check: image.health.with(section, words(&section.healthcheck)),
             environment,
             account,
             working_dir: Path::new("/").join(working_dir),
             host_name,
-            stop_signal: stop_signal.map_or(Ok(Signal::SIGTERM), |name| signal(name))?,
+            stop_signal: signal(stop_signal.map_or("SIGTERM", String::as_str))?,
+            has_input: section.stdin_open,
+            is_read_only: section.read_only,
             image,
         })
     }
@@ -171,6 +178,7 @@ impl Layout {
             owners: container.image.owners.clone(),
             volumes,
             working_dir: container.working_dir.clone(),
+            is_read_only: container.is_read_only,
         });
         for (real, seen) in bound {
             root.show(real, &seen);
@@ -188,21 +196,6 @@ impl Layout {
             Place::Host(_) | Place::Memory => None,
         })
     }
-
-    /// Where the ports of `localhost` lead on the machine of the clients.
-    pub(crate) fn published_ports(&self) -> BTreeMap<u16, SocketAddrV4> {
-        let mut addresses = BTreeMap::new();
-        for part in self.scenario().topology().scope().parts() {
-            let ports = &part.section.container().ports;
-            for (index, port) in ports.iter().enumerate() {
-                let turn =
-                    ports[..index].iter().filter(|other| other.target == port.target).count();
-                let host = part.hosts[turn % part.hosts.len()];
-                addresses.insert(port.published, SocketAddrV4::new(self.ip(host), port.target));
-            }
-        }
-        addresses
-    }
 }
 
 /// The source of a volume that programs see at a path, by what the host has at `real`.
@@ -210,11 +203,18 @@ fn source(seen: PathBuf, real: &Path) -> VolumeSource {
     if real.is_file() { VolumeSource::File(seen) } else { VolumeSource::Directory(seen) }
 }
 
-/// A signal by its number, or by its name with or without `SIG`.
-fn signal(name: &str) -> Result<Signal, ImageError> {
-    let signal = match name.parse::<i32>() {
-        Ok(number) => Signal::try_from(number),
-        Err(_) => format!("SIG{}", name.to_uppercase().trim_start_matches("SIG")).parse(),
+/// A signal by its number, or by its name with or without `SIG`, such as `SIGRTMIN+3`.
+fn signal(written: &str) -> Result<i32, ImageError> {
+    let upper_case = written.to_uppercase();
+    let name = upper_case.trim_prefix("SIG");
+    let real_time = |bound: &str, number: i32| match name.strip_prefix(bound)? {
+        "" => Some(number),
+        offset => number.checked_add(offset.parse().ok()?),
     };
-    signal.map_err(|_| ImageError::NoSignal(name.to_owned()))
+
+    let number = (name.parse().ok())
+        .or_else(|| real_time("RTMIN", SIGRTMIN))
+        .or_else(|| real_time("RTMAX", SIGRTMAX))
+        .or_else(|| Some(format!("SIG{name}").parse::<Signal>().ok()? as i32));
+    number.filter(|it| (1..=SIGRTMAX).contains(it)).ok_or(ImageError::NoSignal(written.to_owned()))
 }

@@ -113,8 +113,13 @@ impl Layout {
                     || part.section.system.is_some()
                     || part.hosts.len() > 1
                 {
-                    for (number, host) in (1..).zip(part.hosts) {
-                        define(format!("{}-{number}", part.own_name), host);
+                    let aliases = part.section.aliases.iter().map(|alias| alias.get_ref().as_str());
+                    for name in
+                        aliases.filter(|_| part.section.image.is_some()).chain([part.own_name])
+                    {
+                        for (number, host) in (1..).zip(&part.hosts) {
+                            define(format!("{name}-{number}"), *host);
+                        }
                     }
                 }
             }
@@ -128,15 +133,23 @@ impl Layout {
                 names.extend(part.hosts[1..].iter().map(|host| (name.to_owned(), self.ip(*host))));
             }
         }
-        names
+
+        let apart = self.hosts().filter(|host| !self.are_linked(at, *host));
+        let apart = Vec::from_iter(apart.map(|host| self.ip(host)));
+        let extra = self.extra_hosts(at);
+        names.retain(|(name, ip)| !apart.contains(ip) && extra.iter().all(|own| own.0 != *name));
+        [names, extra].concat()
     }
 
     /// Replaces the host name in `HOST:PORT`, for a connection that the runner makes itself.
     pub(crate) fn resolve(&self, at: Endpoint, address: &str) -> String {
         let local =
             ["localhost:", "127.0.0.1:"].into_iter().find_map(|host| address.strip_prefix(host));
-        let published = local.and_then(|port| self.published_ports().remove(&port.parse().ok()?));
-        if let Some(target) = published.filter(|_| at == Endpoint::Clients) {
+        let mut published = self.published_ports().into_iter().filter(|(port, _)| !port.is_udp);
+        if let Some(number) = local.filter(|_| at == Endpoint::Clients)
+            && let Some((_, target)) =
+                published.find(|(port, _)| number.parse() == Ok(port.published))
+        {
             return target.to_string();
         }
 

@@ -247,6 +247,8 @@ fn send_datagram(
         (None, Some(address)) => address.as_destination(network, socket)?,
         (None, None) => network.peer_address(socket).map_err(|_| Errno::EDESTADDRREQ)?,
     };
+    let to = call.machine().forwarded(to, true);
+    let network = call.network();
     let options = network.options(socket);
     let framing = control::framing(options, to.ip(), &message.controls, flags)?;
 

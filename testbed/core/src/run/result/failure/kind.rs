@@ -43,7 +43,7 @@ pub enum Kind {
     Operator,
     /// Operations have failed during a fault, although the system promises that they work.
     BrokenPromise,
-    /// An invariant of the protocol is broken: two events exclude each other.
+    /// An invariant is broken: one of the system file, or two events exclude each other.
     Invariant,
     /// A thread of the test bed or of the simulated store has panicked.
     Panicked,

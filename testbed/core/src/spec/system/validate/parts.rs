@@ -85,6 +85,10 @@ fn image(system: &Description, name: &Spanned<String>, section: &PartSection) ->
     if let Some(field) = given.filter(|_| section.image.is_none()) {
         return Err(contradiction(name, field, "needs `image`; add that, or remove it"));
     }
+    if section.job && !section.invariants.is_empty() {
+        let why = "need a machine that runs, and a job has ended; move them to another service";
+        return Err(contradiction(name, "invariants", why));
+    }
     if section.container().tmpfs.iter().any(|dir| dir.is_relative() || dir.parent().is_none()) {
         return Err(contradiction(name, "tmpfs", "needs absolute paths below /"));
     }
