@@ -57,7 +57,7 @@ pub struct PartSection {
     pub setup: Option<Template>,
     /// Succeeds once a host answers.
     pub ready: Option<Probe>,
-    /// Commands by their names, which must succeed on each host after the faults, and print nothing.
+    /// Commands by name, which must succeed on each host after the faults, and print nothing.
     #[serde(default)]
     pub invariants: OrderedTable<String>,
     /// Files of each host, by their paths in its directory.
