@@ -102,6 +102,10 @@ fn invalid_cluster_is_refused() {
 #[test]
 fn vacuous_workload_is_refused() {
     let workload = |line: &str| refusal(&format!("name = \"x\"\n[workload]\n{line}\n"));
+    assert_eq!(
+        workload("[[workload.script]]\nat = \"1s\"\nclient = 8\nget = \"k0\""),
+        "bad.toml:5: client is 8; allowed: 0 to 7"
+    );
     assert_eq!(workload("clients = 0"), "bad.toml:3: clients is 0; allowed: 1 to 1000");
     assert_eq!(
         workload("mix = { get = 1 }"),

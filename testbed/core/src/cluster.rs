@@ -125,7 +125,12 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Runs the command of an invariant on a host, once.
-    async fn check_invariant(&self, _host: Endpoint, _script: &str) -> Result<(), Breach> {
+    async fn check_invariant(
+        &self,
+        _host: Endpoint,
+        _script: &str,
+        _timeout: Duration,
+    ) -> Result<(), Breach> {
         Err(Breach::CannotRun("this backend runs no commands".to_owned()))
     }
 

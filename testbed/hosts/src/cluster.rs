@@ -416,8 +416,13 @@ impl Cluster for ServerCluster {
         self.prober().is_service_ready(service).await.err().map(|why| why.to_string())
     }
 
-    async fn check_invariant(&self, host: Endpoint, script: &str) -> Result<(), Breach> {
-        self.prober().check_invariant(host, script).await
+    async fn check_invariant(
+        &self,
+        host: Endpoint,
+        script: &str,
+        timeout: Duration,
+    ) -> Result<(), Breach> {
+        self.prober().check_invariant(host, script, timeout).await
     }
 
     async fn break_disk(

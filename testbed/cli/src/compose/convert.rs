@@ -148,8 +148,7 @@ impl Converter<'_> {
                 all.filter(|(_, own)| (own.condition != Condition::Started) == is_awaited);
             Vec::from_iter(fitting.map(|(other, _)| &self.names[other.as_str()]))
         };
-        let mut dependencies =
-            self.project.services.values().filter_map(|other| other.depends_on.get(name));
+        let mut dependencies = self.project.dependencies_on(name);
         let is_job = dependencies.any(|own| own.condition == Condition::Completed)
             || service.extension.fields.get("job") == Some(&true.into());
 
@@ -181,6 +180,9 @@ impl Converter<'_> {
         let environment =
             variables.filter_map(|(name, value)| Some((name, Template::escape(value.as_ref()?))));
         let health = &service.healthcheck;
+        let mut dependencies = self.project.dependencies_on(name);
+        let is_awaited = dependencies
+            .any(|own| own.condition == Condition::Healthy && own.required != Some(false));
         let mut networks = service.networks.values().flatten();
 
         Ok(json!({
@@ -196,6 +198,7 @@ impl Converter<'_> {
             "stdin_open": (service.stdin_open || service.tty).then_some(true),
             "healthcheck": health_words(service),
             "healthcheck_timeout": health.timeout,
+            "healthcheck_required": is_awaited.then_some(true),
             "healthcheck_interval": health.interval,
             "healthcheck_retries": health.retries.filter(|count| *count > 0),
             "healthcheck_start_period": health.start_period,

@@ -50,7 +50,9 @@ pub(super) fn left_out(written: &Map<String, Value>) -> Vec<String> {
         written.iter().filter(|(field, value)| has(LEFT_OUT, field) && !asks_nothing(value));
     let resources = written.get("deploy").map(|deploy| &deploy["resources"]);
     let resources = resources.filter(|value| !asks_nothing(value)).map(|_| "deploy.resources");
-    stated.map(|(field, _)| field.as_str()).chain(resources).map(str::to_owned).collect()
+    let has_options = written.get("tmpfs").is_some_and(|dirs| dirs.to_string().contains(':'));
+    let parts = resources.into_iter().chain(has_options.then_some("the options in tmpfs"));
+    stated.map(|(field, _)| field.as_str()).chain(parts).map(str::to_owned).collect()
 }
 
 fn asks_nothing(value: &Value) -> bool {

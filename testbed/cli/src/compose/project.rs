@@ -168,6 +168,7 @@ pub(super) struct Content {
 #[derive(Deserialize)]
 pub(super) struct Dependency {
     pub(super) condition: Condition,
+    pub(super) required: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -228,6 +229,7 @@ impl Project {
         for service in project.services.values_mut() {
             service.depends_on.retain(|other, _| names.contains(other));
         }
+        project.check_ports()?;
         if names.is_empty() { Err(ComposeError::NoService) } else { Ok(project) }
     }
 
@@ -268,6 +270,35 @@ impl Project {
     pub(super) fn publishes(&self, service: &Service) -> bool {
         let is_internal = |name| self.networks.get(name).is_some_and(|own| own["internal"] == true);
         !service.networks.keys().all(is_internal)
+    }
+
+    /// What the other services say about one in their `depends_on`.
+    pub(super) fn dependencies_on(&self, service: &str) -> impl Iterator<Item = &Dependency> {
+        self.services.values().filter_map(move |other| other.depends_on.get(service))
+    }
+
+    /// Refuses a published port that two containers would need.
+    fn check_ports(&self) -> Result<(), ComposeError> {
+        let mut owners = BTreeMap::new();
+        for (name, service) in self.services.iter().filter(|(_, own)| self.publishes(own)) {
+            let mut by_target: BTreeMap<_, BTreeSet<u16>> = BTreeMap::new();
+            for port in &service.ports {
+                for [published, target] in port.pairs() {
+                    by_target.entry((target, port.is_udp())).or_default().insert(published);
+                    let owner = *owners.entry((published, port.is_udp())).or_insert(name);
+                    if owner != name {
+                        let why = format!("{owner} and {name} both publish the port {published}");
+                        return Err(ComposeError::Invalid(why));
+                    }
+                }
+            }
+
+            if by_target.values().any(|published| published.len() < service.replicas().into()) {
+                let why = format!("{name} needs a range in `ports`, with a port for each replica");
+                return Err(ComposeError::Invalid(why));
+            }
+        }
+        Ok(())
     }
 
     /// A service, and all that depend on it, directly or not.

@@ -345,6 +345,11 @@ fn each_mistake_gets_one_message() {
         (format!("{shell}, privileged: true"), "`privileged`"),
         (format!("{shell}, cap_add: [NET_ADMIN]"), "`NET_ADMIN`"),
         (format!("{shell}, volumes: ['/var/run/docker.sock:/d.sock']"), "ignore: [/d.sock]"),
+        (format!("{shell}, scale: 2, ports: ['18080:80']"), "a port for each replica"),
+        (
+            format!("{shell}, ports: ['80:80'] }}, api: {{ {shell}, ports: ['80:81']"),
+            "both publish",
+        ),
         (format!("{shell}, stop_signal: SIGRTMIN+31"), "is no signal"),
         (format!("{shell}, x-splitbrain: {{ tolerate: [] }}"), "`tolerate`"),
         (format!("{shell}, depends_on: [nobody]"), "config` fails"),

@@ -3,6 +3,7 @@
 //! In TOML a line belongs to the last header above it, so this happens whenever someone appends a
 //! top-level field to a file. The schema of the format says where the field belongs.
 
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{Problem, Span, UNNAMED, similar_field};
@@ -12,6 +13,7 @@ use crate::schema::{Format, Table};
 struct Entry<'a> {
     /// The keys that lead to its table.
     table: Vec<&'a str>,
+    table_at: Span,
     name: &'a str,
     key_at: Span,
     value_at: Span,
@@ -26,10 +28,17 @@ pub(super) fn explain(
     mut problem: Problem,
 ) -> (Span, Problem) {
     let Ok(document) = DeTable::parse(text) else { return (span, problem) };
-    let document = DeValue::Table(document.into_inner());
+    let document = Spanned::new(0..0, DeValue::Table(document.into_inner()));
     let mut entries = Vec::new();
     collect(&document, &[], &mut entries);
     entries.sort_by_key(|entry| entry.key_at.start);
+
+    // An error that has only the position of a table may name one of its fields.
+    if let Problem::Range { field, .. } | Problem::Contradiction { field, .. } = &problem
+        && let Some(entry) = entries.iter().find(|own| own.table_at == span && own.name == field)
+    {
+        return (entry.key_at.clone(), problem);
+    }
 
     let culprit = entries.iter().find(|entry| match &problem {
         // The error of a probe or a parameter has only the position of its table.
@@ -72,21 +81,22 @@ pub(super) fn explain(
     (entry.key_at.clone(), problem)
 }
 
-fn collect<'a>(value: &'a DeValue<'a>, path: &[&'a str], entries: &mut Vec<Entry<'a>>) {
-    for element in value.as_array().into_iter().flatten() {
-        collect(element.get_ref(), path, entries);
+fn collect<'a>(outer: &'a Spanned<DeValue<'a>>, path: &[&'a str], entries: &mut Vec<Entry<'a>>) {
+    for element in outer.get_ref().as_array().into_iter().flatten() {
+        collect(element, path, entries);
     }
 
-    for (key, value) in value.as_table().into_iter().flatten() {
+    for (key, value) in outer.get_ref().as_table().into_iter().flatten() {
         let name: &str = key.get_ref();
         entries.push(Entry {
             table: path.to_vec(),
+            table_at: outer.span(),
             name,
             key_at: key.span(),
             value_at: value.span(),
             is_table: value.get_ref().is_table(),
         });
-        collect(value.get_ref(), &[path, &[name]].concat(), entries);
+        collect(value, &[path, &[name]].concat(), entries);
     }
 }
 

@@ -44,7 +44,7 @@ impl Invariant<'_> {
 
         let wait = record.patience.wait();
         loop {
-            match cluster.check_invariant(host, script).await {
+            match cluster.check_invariant(host, script, record.patience.limit).await {
                 Ok(()) => return Ok(()),
                 Err(Breach::CannotRun(why)) => {
                     let what = format!("the invariant {shown} cannot run on {host}: {why}");

@@ -34,5 +34,8 @@ fn invariant_fails_the_run_unless_it_is_restored() {
         run(&site, &LEDGER.replace("diff /d/debits /d/credits | grep ^- || true", command), "true")
     };
     with("false").fails(&["invariant"], &["exit"]);
+    with("cat /absent | sort").fails(&["invariant"], &["No such file"]);
+    with("sleep 70").assert(0, &[]);
+    with("").assert(2, &["without a command"]);
     with("absent | cat").assert(2, &["the invariant balanced cannot run"]);
 }

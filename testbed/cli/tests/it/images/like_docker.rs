@@ -10,6 +10,9 @@ use crate::program::{Ended, Site};
 
 const ASK: &str = "ask() { timeout 1 nc $1 ${2:-80} < /dev/null 2> /dev/null | grep . || echo -; }";
 
+/// What Compose says of such a service, and what a run says.
+const UNHEALTHY: [&str; 2] = ["dependency failed to start", "so its dependents do not start"];
+
 /// Docker starts the tests at once, so they wait there until the services listen.
 const TEST: &str = r#"
 for _ in $(seq $1); do
@@ -98,7 +101,7 @@ fn each_row_does_the_same_under_docker_and_in_virtual_time() {
         for (runner, Ended { code, text, .. }) in ends {
             let is_right = match row.expect {
                 Some(_) => code == 0,
-                None => code == 2 && text.contains("is unhealthy"),
+                None => code == 2 && UNHEALTHY.iter().any(|words| text.contains(words)),
             };
             wrong.extend((!is_right).then(|| format!("── {name}, {runner}: {code}\n{text}")));
         }

@@ -49,6 +49,10 @@ pub struct ContainerSection {
     pub healthcheck: Option<Vec<Template>>,
     /// The time after which that program has failed. Default: 30 s.
     pub healthcheck_timeout: Option<HumanDuration>,
+    /// Whether its dependents start only if it has a health check, which passes within the limits
+    /// below.
+    #[serde(default)]
+    pub healthcheck_required: bool,
     /// The time between two checks that count. Default: 30 s.
     pub healthcheck_interval: Option<HumanDuration>,
     /// The number of failed checks after which its dependents give up. Default: 3.

@@ -106,22 +106,26 @@ impl Prober<'_> {
     /// The same, but a failure is final if Docker would have called the host unhealthy by then.
     async fn is_healthy_in_time(self, host: Endpoint) -> Result<(), NotYet> {
         let began = Instant::now();
-        let Err(reason) = self.is_healthy(host).await else { return Ok(()) };
+        let health = self.is_healthy(host).await;
 
-        if self.last_chance(host, began.elapsed()).is_none_or(|last| began < last) {
-            return Err(reason);
-        }
-        let why = format!(
-            "{host} is unhealthy, so its dependents do not start; if it needs more time, raise the \
-             `start_period` or the `retries` of its health check. At last, {reason}"
-        );
+        let why = match (health, self.last_chance(host, began.elapsed())) {
+            (_, None) => "it has no health check; add one".to_owned(),
+            _ if self.layout.is_done(host) => "it has exited".to_owned(),
+            (Err(reason), Some(last)) if began >= last => format!(
+                "its check has failed for longer than `start_period` and `retries` allow; {reason}"
+            ),
+            (health, _) => return health,
+        };
+        let why = format!("{host} is unhealthy, so its dependents do not start: {why}");
         Err(NotYet::Broken { why })
     }
 
-    /// When the last check that Docker allows begins, if each takes some time to fail.
+    /// When the last check that Docker allows begins, if each takes some time to fail. `None` if
+    /// the host has no check.
     fn last_chance(self, host: Endpoint, takes: Duration) -> Option<Instant> {
         let since_start = self.layout.container(host)?.health_check.as_ref()?.last_chance(takes);
-        self.layout.started.lock().get(&host)?.checked_add(since_start)
+        let started = self.layout.started.lock().get(&host).copied();
+        Some(started.unwrap_or_else(Instant::now) + since_start)
     }
 
     /// Gives the containers of parts that have just started the time to open their ports.
@@ -173,10 +177,7 @@ impl Prober<'_> {
     }
 }
 
-/// Whether another part states that it waits for the health check of this one.
+/// Whether the dependents of a part wait for its health check as under Compose.
 fn is_awaited_by_health(part: &Part<'_>) -> bool {
-    let names_it = |other: &Part<'_>| {
-        other.section.depends_on.iter().flatten().any(|name| name.get_ref() == part.own_name)
-    };
-    !part.section.job && part.section.ready.is_none() && part.scope.parts().iter().any(names_it)
+    part.section.container().healthcheck_required && part.section.ready.is_none()
 }

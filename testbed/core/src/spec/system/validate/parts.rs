@@ -89,6 +89,10 @@ fn image(system: &Description, name: &Spanned<String>, section: &PartSection) ->
         let why = "need a machine that runs, and a job has ended; move them to another service";
         return Err(contradiction(name, "invariants", why));
     }
+    if let Some((name, _)) = section.invariants.iter().find(|(_, script)| script.trim().is_empty())
+    {
+        return Err(contradiction(name, name.get_ref(), "is an invariant without a command"));
+    }
     if section.container().tmpfs.iter().any(|dir| dir.is_relative() || dir.parent().is_none()) {
         return Err(contradiction(name, "tmpfs", "needs absolute paths below /"));
     }
