@@ -431,9 +431,12 @@ fn build_tests(command: Command) -> anyhow::Result<Vec<Executable>> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use clap::ValueEnum as _;
 
     use super::*;
+    use crate::steps::cargo;
 
     #[test]
     fn github_has_a_job_for_each_part() {
@@ -441,5 +444,22 @@ mod tests {
         let matrix = format!("part: [{}]", parts.join(", "));
         let workflow = std::fs::read_to_string(root().join(".github/workflows/ci.yml")).unwrap();
         assert!(workflow.contains(&matrix), "ci.yml lacks `{matrix}`");
+    }
+
+    /// Regression: a new feature of `rand` made the tests compile the store a second time.
+    #[test]
+    fn tests_of_the_simulator_reuse_the_build_of_cargo_sim() {
+        let crates_with_features = |edges: &str| {
+            let mut tree = cargo(&["tree", "-p", "sim", "--prefix=none", "--format={p} {f}"]);
+            tree.args(["--config", "target.'cfg(all())'.rustflags=['--cfg','madsim']"]);
+            let lines = captured(tree.args(["--edges", edges])).unwrap().replace(" (*)", "");
+            BTreeSet::from_iter(lines.lines().map(str::to_owned))
+        };
+
+        let changed = &crates_with_features("no-dev") - &crates_with_features("normal,build,dev");
+        assert!(
+            changed.is_empty(),
+            "in sim/Cargo.toml, add the features of the tests: {changed:?}"
+        );
     }
 }
