@@ -1,5 +1,4 @@
-//! The loop of daily work: lints, the short tests that a change can affect, and the table of
-//! verdicts.
+//! The loop of daily work: lints, and the short tests that a change can affect.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -11,9 +10,6 @@ use crate::impact::{Impact, Workspace};
 use crate::steps::{captured, cargo, step, timed, tool};
 use crate::test::{self, Part, SIMULATED_ONLY, SLOW_IN_NORMAL_BUILD, Selection, Size};
 use crate::{bugs, lint};
-
-/// The tests that run after any change.
-const VERDICTS: &str = "splitbrain::verdicts::";
 
 /// Checks the difference between a commit and the working tree.
 pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
@@ -43,8 +39,7 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
     parts.extend(impact.needs_simulator().then_some(Part::Simulated));
     let is_chosen = |test: &str| {
         let (package, _) = test.split_once("::").unwrap_or_default();
-        (impact.affected.contains(package) && !is_only_linted(&impact, package))
-            || test.starts_with(VERDICTS)
+        impact.affected.contains(package) && !is_only_linted(&impact, package)
     };
     let selection =
         Selection { size: Size::Short, parts: &parts, is_chosen: &is_chosen, may_skip: true };
@@ -56,10 +51,12 @@ pub(crate) fn run(since: Option<&str>) -> anyhow::Result<ExitCode> {
 
 /// Whether the tests of an affected package would add too little for their time.
 fn is_only_linted(impact: &Impact, package: &str) -> bool {
-    if package == "sim" {
-        return !impact.needs_simulator();
+    match package {
+        "sim" => !impact.needs_simulator(),
+        // A few of its tests run the store, which the simulator tests better.
+        "splitbrain" => !impact.changed.iter().any(|changed| changed.starts_with("splitbrain")),
+        _ => SLOW_IN_NORMAL_BUILD.contains(&package) && !impact.changed.contains(package),
     }
-    SLOW_IN_NORMAL_BUILD.contains(&package) && !impact.changed.contains(package)
 }
 
 /// The last commit that this branch shares with its upstream, or else with `main`.

@@ -59,6 +59,7 @@ async fn disk_use_stays_bounded_with_sled() {
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long"]
 async fn disk_use_stays_bounded_with_rocksdb() {
     stays_bounded(EngineKind::ROCKSDB).await;
 }

@@ -53,6 +53,7 @@ fn sled_keeps_the_contract() {
 
 #[cfg(feature = "rocksdb")]
 #[test]
+#[ignore = "long"]
 fn rocksdb_keeps_the_contract() {
     kv_conformance::engine::check(EngineKind::ROCKSDB);
 }

@@ -196,6 +196,7 @@ fn acknowledged_writes_survive_kills_with_sled() {
 
 #[cfg(feature = "rocksdb")]
 #[test]
+#[ignore = "long"]
 fn acknowledged_writes_survive_kills_with_rocksdb() {
     survives("rocksdb");
 }

@@ -1,4 +1,4 @@
-//! The table of verdicts, `tests/verdicts/table/`. `cargo xtask check` always runs it.
+//! The table of verdicts, `tests/verdicts/table/`.
 //!
 //! Goal: a program gets the right verdict, and the same one from every command.
 //! Method: tiny programs, each with some flaws and without any.
@@ -212,12 +212,12 @@ fn assert_no_differences(name: &str, differences: fn(&Case) -> Vec<String>) {
 
 /// Makes a test of each file of the table, and one that shows that no file is left out.
 macro_rules! table {
-    ($($name:ident),*) => {
+    ($($name:ident: $reason:literal,)*) => {
         const FILES: &[&str] = &[$(stringify!($name)),*];
 
         $(
             #[test]
-            #[ignore = "needs virtual time"]
+            #[ignore = $reason]
             fn $name() {
                 assert_no_differences(stringify!($name), Case::usual_differences);
             }
@@ -225,7 +225,15 @@ macro_rules! table {
     };
 }
 
-table!(excuses, files, histories, models, runs, secrets);
+// The short size tests the rules of excuses on saved records, and has other tests of secrets.
+table! {
+    excuses: "long, needs virtual time",
+    files: "needs virtual time",
+    histories: "needs virtual time",
+    models: "long, needs virtual time",
+    runs: "needs virtual time",
+    secrets: "long, needs virtual time",
+}
 
 #[test]
 fn every_file_of_the_table_has_a_test() {
@@ -251,7 +259,7 @@ fn assert_no_excuse_helps(is_chosen: fn(&Case) -> bool) {
 }
 
 #[test]
-#[ignore = "needs virtual time"]
+#[ignore = "long, needs virtual time"]
 fn broken_server_fails_with_a_restart_policy_and_beside_known_failures() {
     assert_no_excuse_helps(|case| !case.costly);
 }
