@@ -43,7 +43,6 @@ pub mod watchdog;
 /// # Panics
 /// If two engines have the same name.
 #[cfg(madsim)]
-#[must_use]
 pub fn main(engines: &[kv::engine::EngineKind]) -> std::process::ExitCode {
     system::engines::add(engines);
     splitbrain::cli::main(Some(&overview::Store))
