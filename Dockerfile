@@ -34,6 +34,8 @@ CMD ["--help"]
 FROM base AS prebuilt
 ARG PREBUILT=docker/bin/
 COPY ${PREBUILT} /usr/local/bin/
+# The legacy builder fails at a COPY right after one that copies nothing (moby's issue 40591).
+RUN true
 COPY docker/lib/ /usr/local/lib/rocksdb/
 
 # Each program is built in two steps. The first compiles /stubs, which is the workspace with nothing
