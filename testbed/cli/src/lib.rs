@@ -22,3 +22,7 @@ pub use testbed::judge::{Judgement, Outcome};
 pub use testbed::output::report::{Case, Report};
 
 pub use self::test::{Test, TestError};
+
+/// The files that Compose looks for, in its order.
+const COMPOSE_FILES: [&str; 4] =
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];

@@ -4,7 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use testbed::paths::real_path;
-use testbed::spec::system::COMPOSE_FILES;
+
+use crate::COMPOSE_FILES;
 
 /// The file that Compose adds to one of [`COMPOSE_FILES`] is the first of these.
 const OVERRIDES: [&str; 4] = [

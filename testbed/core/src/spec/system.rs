@@ -33,7 +33,7 @@ use toml::Spanned;
 
 pub use self::client::{Builtin, Client, Isolation, Serves};
 pub use self::container::{
-    COMPOSE_FILES, ContainerSection, ExtraHost, Mount, MountSource, PublishedPort, Restart,
+    ContainerSection, ExtraHost, Mount, MountSource, PublishedPort, Restart,
 };
 pub use self::file::*;
 pub use self::node_command::{LEADER_OR_ANY, NEW_LEADER, NodeCommand, NotRunnable};

@@ -8,10 +8,10 @@ use serde::Deserialize;
 use testbed::error::Error;
 use testbed::notice;
 use testbed::spec::scenario::{Random, Scenario};
-use testbed::spec::system::COMPOSE_FILES;
 use testbed::workload::WorkloadKind;
 
 use super::Selection;
+use crate::COMPOSE_FILES;
 use crate::cli::Host;
 
 pub(in crate::cli) const SYSTEM_FILE: &str = "system.toml";

@@ -12,10 +12,6 @@ use super::Template;
 use crate::problem::Problem;
 use crate::units::HumanDuration;
 
-/// The files that Compose looks for, in its order.
-pub const COMPOSE_FILES: [&str; 4] =
-    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
-
 /// What a machine changes in its image. Each field replaces that of the image, or adds to its list.
 #[derive(Debug, Default, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
