@@ -170,14 +170,13 @@ struct SystemArgument<'a> {
 impl<'a> SystemArgument<'a> {
     /// Reads the system of one value of `--system`.
     fn read(host: Host, argument: &'a str) -> Result<Self, Error> {
+        // The name of a file may contain a colon, too, and colons join several Compose files.
+        let has_only_files = Path::new(argument).exists();
         #[cfg(not(madsim))]
-        if host.is_none() && crate::compose::is_file(argument) {
-            return Ok(Self { system: crate::compose::system(argument)?, variant: None });
-        }
+        let has_only_files = has_only_files || crate::compose::is_file(argument);
 
-        // The name of a file may contain a colon, too.
         let (name, variant) = match argument.rsplit_once(':') {
-            Some((name, variant)) if !Path::new(argument).exists() => (name, Some(variant)),
+            Some((name, variant)) if !has_only_files => (name, Some(variant)),
             _ => (argument, None),
         };
         let Some(simulator) = host else {

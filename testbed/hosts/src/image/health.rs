@@ -51,7 +51,6 @@ impl HealthConfig {
     ) -> Option<HealthCheck> {
         let own = self.healthcheck.clone().unwrap_or_default();
         let words = match &test.or(own.test)?[..] {
-            [] => return None,
             [form, ..] if form == "NONE" => return None,
             [form, words @ ..] if form == "CMD" => words.to_vec(),
             // Docker does not pass the `SHELL` of an image on to its containers.

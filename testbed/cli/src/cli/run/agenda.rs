@@ -221,8 +221,12 @@ impl<'a> Agenda<'a> {
     }
 
     fn leave_out(&mut self, scenario: &str, system: String, why: &Error) {
-        let (name, reason) = (scenario.to_owned(), why.to_string());
-        self.left_out.push(Case { class: system, name, reason, ..Case::default() });
+        self.left_out.push(Case {
+            class: system,
+            name: scenario.to_owned(),
+            reason: why.to_string(),
+            ..Case::default()
+        });
     }
 
     fn add_batch(&mut self, batch: Batch) -> Result<(), Error> {

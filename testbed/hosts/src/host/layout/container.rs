@@ -216,5 +216,8 @@ fn signal(written: &str) -> Result<i32, ImageError> {
         .or_else(|| real_time("RTMIN", SIGRTMIN))
         .or_else(|| real_time("RTMAX", SIGRTMAX))
         .or_else(|| Some(format!("SIG{name}").parse::<Signal>().ok()? as i32));
-    number.filter(|it| (1..=SIGRTMAX).contains(it)).ok_or(ImageError::NoSignal(written.to_owned()))
+    match number {
+        Some(number @ 1..=SIGRTMAX) => Ok(number),
+        _ => Err(ImageError::NoSignal(written.to_owned())),
+    }
 }

@@ -145,10 +145,12 @@ impl Layout {
     pub(crate) fn resolve(&self, at: Endpoint, address: &str) -> String {
         let local =
             ["localhost:", "127.0.0.1:"].into_iter().find_map(|host| address.strip_prefix(host));
-        let mut published = self.published_ports().into_iter().filter(|(port, _)| !port.is_udp);
-        if let Some(number) = local.filter(|_| at == Endpoint::Clients)
-            && let Some((_, target)) =
-                published.find(|(port, _)| number.parse() == Ok(port.published))
+        let target_of = |number: u16| {
+            let mut published = self.published_ports().into_iter();
+            published.find(|(port, _)| !port.is_udp && port.published == number)
+        };
+        if at == Endpoint::Clients
+            && let Some((_, target)) = local.and_then(|port| target_of(port.parse().ok()?))
         {
             return target.to_string();
         }
